@@ -202,8 +202,7 @@ async fn a_node_with_very_many_secrets_opens_in_seconds_after_a_stop_and_after_a
         let files = |folder: &str| {
             fs::read_dir(cluster.nodes[0].data_dir.join(folder)).unwrap().map(|entry| entry.unwrap().metadata().unwrap().len()).sum::<u64>()
         };
-        [fs::metadata(cluster.nodes[0].data_dir.join("table.redb")).unwrap().len(), files("log"), files("snapshots")]
-            .map(|bytes| bytes >> 20)
+        [files("table"), files("log"), files("snapshots")].map(|bytes| bytes >> 20)
     };
     println!("{count} secrets in {:?}; table, log and snapshot: {:?} MiB", began.elapsed(), size(&cluster));
     let last = format!("GET /v1/secret/data/many/{:05}/{:03}", count / TOGETHER - 1, TOGETHER - 1);

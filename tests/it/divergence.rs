@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::bytes::Bytes;
-use storage::table::{ReadError, RedbTableOptions, Visitor};
-use storage::{Applied, Cell, Disk, FsDisk, RedbTable, SnapshotStore, Table, TableView};
+use storage::table::{ReadError, Visitor};
+use storage::{Applied, Cell, Disk, FsDisk, LsmTable, SnapshotStore, Table, TableView};
 use tests::{Cluster, Load, eventually};
 use tokio::time::sleep;
 
@@ -61,7 +61,7 @@ impl TableView for Changed {
 /// Changes a value in the table of a stopped node.
 fn diverge(data: &Path) {
     let disk: Arc<dyn Disk> = Arc::new(FsDisk);
-    let table = RedbTable::open(Arc::clone(&disk), &data.join("table.redb"), RedbTableOptions::default()).unwrap();
+    let table = LsmTable::open(Arc::clone(&disk), &data.join("table")).unwrap();
     let before = table.applied();
     let scratch = tempfile::tempdir().unwrap();
     let snapshots = SnapshotStore::open(disk, scratch.path()).unwrap();
@@ -109,7 +109,7 @@ async fn await_rebuilt(cluster: &mut Cluster, victim: usize, report: &tests::Rep
         if node.trace().contains("caught up: this node votes again") { Ok(()) } else { Err("not yet") }
     })
     .await;
-    assert!(node.data_dir.join("quarantine/000001/table.redb").exists(), "what it held is kept for people");
+    assert!(node.data_dir.join("quarantine/000001/table/manifest").exists(), "what it held is kept for people");
     cluster.await_caught_up(victim, CAUGHT_UP_MAX).await;
     cluster.unseal_at(&[victim]).await;
     report.assert_all_kept(&cluster.client_at(victim)).await;

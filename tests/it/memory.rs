@@ -22,8 +22,7 @@ use prost::Message as _;
 use proto::stored;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use storage::table::RedbTableOptions;
-use storage::{FsDisk, RedbTable, Table as _};
+use storage::{FsDisk, LsmTable, Table as _};
 use tests::raw::request;
 use tests::{Cluster, SHARES, THRESHOLD, eventually, fields, pass_over};
 
@@ -691,8 +690,8 @@ pub(crate) fn keys(cluster: &mut Cluster) -> Vec<(String, Vec<u8>)> {
     if cluster.nodes[0].is_running() {
         tokio::task::block_in_place(|| cluster.nodes[0].stop());
     }
-    let file = cluster.nodes[0].data_dir.join("table.redb");
-    let table = RedbTable::open(Arc::new(FsDisk), &file, RedbTableOptions::default()).unwrap();
+    let file = cluster.nodes[0].data_dir.join("table");
+    let table = LsmTable::open(Arc::new(FsDisk), &file).unwrap();
     let record = |name: &str| {
         table.view().unwrap().get(&[b"\0", name.as_bytes()].concat()).unwrap().unwrap_or_else(|| panic!("no record {name}")).value
     };

@@ -125,7 +125,7 @@ async fn a_flipped_bit_in_any_file_is_named_and_the_node_is_rebuilt_from_its_pee
     let report = load.stop().await;
     let victim = (cluster.leader().await + 1) % 3;
     let mut caught_up = 0;
-    for (file, is_rebuilt) in [("log/1", true), ("identity", false), ("table.redb", false), ("log/durable", false)] {
+    for (file, is_rebuilt) in [("log/1", true), ("identity", false), ("table/manifest", false), ("log/durable", false)] {
         cluster.nodes[victim].kill();
         let data = cluster.nodes[victim].data_dir.clone();
         let before = cluster.nodes[victim].trace().len();
@@ -133,14 +133,7 @@ async fn a_flipped_bit_in_any_file_is_named_and_the_node_is_rebuilt_from_its_pee
             "log/1" => first_in(&data.join("log"), ".log"),
             name => data.join(name),
         };
-        match file {
-            // A page that is in use: which one that is only redb knows.
-            "table.redb" => {
-                let length = fs::metadata(&damaged).unwrap().len() as usize;
-                flip(&damaged, (4096..length).step_by(4096).map(|page| page + 33));
-            }
-            _ => flip(&damaged, [if file == "log/1" { 200 } else { 20 }]),
-        }
+        flip(&damaged, [if file == "log/1" { 200 } else { 20 }]);
         cluster.restart(victim).await;
         let said = cluster.nodes[victim].trace()[before..].to_owned();
         let name = damaged.file_name().unwrap().to_string_lossy().into_owned();

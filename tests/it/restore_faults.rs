@@ -1,7 +1,7 @@
 //! `kill -9` at a moment of the dice while a snapshot is restored: of the node that was asked, of the leader, of all. What comes back is wholly the
 //! state of before or wholly the snapshot's; nothing of the restore is left; and the next one works.
 //!
-//! The cut at every step of a simulated disk is in `crates/sim/tests/restore.rs`; here redb, files and processes are the real ones.
+//! The cut at every step of a simulated disk is in `crates/sim/tests/restore.rs`; here table, files and processes are the real ones.
 
 use std::path::Path;
 use std::time::Duration;

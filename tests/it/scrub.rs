@@ -101,12 +101,10 @@ async fn rot_in_a_running_node_is_found_named_and_mended() {
 
     // What a table has lost its own node cannot make anew while it runs: it ends, and is rebuilt.
     let from = cluster.nodes[victim].trace().len();
-    let table = data.join("table.redb");
-    let length = fs::metadata(&table).unwrap().len();
-    flip(&table, (4096..length).step_by(4096).map(|page| page + 33));
+    flip(&first_in(&data.join("table"), ".run"), [33]);
     assert!(!cluster.nodes[victim].wait(FOUND_MAX).success(), "it ends loudly");
     let said = cluster.nodes[victim].trace()[from..].to_owned();
-    assert!(said.contains("table.redb is corrupt") && said.contains("the node ends, and is rebuilt when it is started again"), "{said}");
+    assert!(said.contains(".run is corrupt") && said.contains("the node ends, and is rebuilt when it is started again"), "{said}");
     cluster.restart(victim).await;
     let said = cluster.nodes[victim].trace()[from..].to_owned();
     assert!(said.contains("what was found damaged is moved aside"), "{said}");

@@ -239,7 +239,7 @@ async fn vaults_json_starts_a_node_in_memory_that_serves_and_keeps_nothing() {
     assert!(read.header("x-vault-hostname").is_some_and(|name| !name.is_empty()), "{read:?}");
     let names: Vec<String> =
         fs::read_dir(cluster.folder()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-    assert!(!names.iter().any(|name| name.contains("memory") || name == "log" || name == "table.redb"), "{names:?}");
+    assert!(!names.iter().any(|name| name.contains("memory") || name == "log" || name == "table"), "{names:?}");
     drop(server);
 
     let _server = Piped::start(&arguments);

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use storage::log::Step;
-use storage::table::RedbTableOptions;
-use storage::{Batch, Change, Committed, Log, LogEntry, LogOptions, Outcome, RamDisk, RedbTable, Table as _, Write};
+use storage::{Batch, Change, Committed, Log, LogEntry, LogOptions, LsmTable, Outcome, RamDisk, Table as _, Write};
 use types::{Index, Position, Term};
 
 /// Entries that are written, or applied, at once.
@@ -45,7 +44,7 @@ pub(crate) fn log_append(count: u32) -> Result<()> {
 
 /// Applies `count` entries of one write each.
 pub(crate) fn table_apply(count: u32) -> Result<()> {
-    let table = RedbTable::open(Arc::new(RamDisk::new()), Path::new("/table"), RedbTableOptions::default()).context("open a table")?;
+    let table = LsmTable::open(Arc::new(RamDisk::new()), Path::new("/table")).context("open a table")?;
     let value = Bytes::from(vec![0xA5; ENTRY_BYTES]);
     let entry = |number: u32| {
         // Spread as ciphertext is.

@@ -2,7 +2,7 @@
 //!
 //! Always: what COUNT has no part in is the same for every COUNT, so that the difference of two runs is the path itself; every answer is
 //! looked at. Real parts all the way: the service's pipeline over the barrier and a table in memory, the log over a disk in memory, the
-//! table of redb. Knows nothing of how instructions are counted.
+//! LSM table. Knows nothing of how instructions are counted.
 
 mod floors;
 mod world;
@@ -42,7 +42,7 @@ const HOT_PATHS: [HotPath; 10] = [
     HotPath { name: "log-append", about: "an entry of 400 B is framed and written to a disk in memory", walk: floors::log_append },
     HotPath {
         name: "table-apply",
-        about: "an entry of one write is applied to the table of redb, with its part of a flush",
+        about: "an entry of one write is applied to the LSM table, with its part of a flush",
         walk: floors::table_apply,
     },
 ];

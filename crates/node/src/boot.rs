@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use barrier::{ApplyObserver, Barrier, FileJournal, Journal, NodeFacts};
 use crypto::{OsRng, Rng};
+use futures::future::LocalBoxFuture;
 use raft::grpc::PeerTlsError;
 use raft::{ChangeError, Flushing, Parts, Raft, RaftRuntime, Refusal, RefusalKind};
 use service::{AuditSpools, Settings};
 use storage::datadir::DataDir;
 use storage::feature_level::FEATURE_LEVELS;
-use storage::table::RedbTableOptions;
-use storage::{Disk, FsDisk, MemoryTable, RamDisk, RedbTable, Table};
+use storage::{Disk, FsDisk, LsmTable, MemoryTable, RamDisk, Table};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -134,6 +134,9 @@ pub enum RunError {
     /// What is damaged could not be moved aside.
     #[error("move what is damaged aside")]
     Quarantine(#[source] io::Error),
+    /// The table of an earlier release cannot be replaced.
+    #[error("replace the table of an earlier release (table.redb)")]
+    Conversion(#[source] io::Error),
     /// The first membership cannot be written.
     #[error("cluster.member")]
     Begin(#[from] raft::BeginError),
@@ -193,7 +196,12 @@ pub struct Signals {
 ///
 /// # Errors
 /// What kept it from starting, or [`RunError::Failed`] when its disk or Raft failed while it ran.
-pub async fn run(config: Config, signals: Signals) -> Result<(), RunError> {
+pub fn run(config: Config, signals: Signals) -> LocalBoxFuture<'static, Result<(), RunError>> {
+    // Boxed, so that the node is compiled in this crate, and not again in the crate that calls it.
+    Box::pin(start_and_serve(config, signals))
+}
+
+async fn start_and_serve(config: Config, signals: Signals) -> Result<(), RunError> {
     let Signals { stop, reload } = signals;
     let traces = Traces::start(&config.log);
     for warning in &config.warnings {
@@ -527,8 +535,8 @@ pub(crate) fn open_table(config: &Config, data_dir: &DataDir) -> Result<Arc<dyn 
         StoragePlace::Folder { table, .. } => table,
     };
     match kind {
-        TableKind::Redb => {
-            let table = RedbTable::open(data_dir.disk(), &data_dir.table(), RedbTableOptions::default());
+        TableKind::Lsm => {
+            let table = LsmTable::open(data_dir.disk(), &data_dir.table());
             Ok(Arc::new(table.map_err(|error| RunError::Table(Box::new(error)))?))
         }
         #[cfg(feature = "sled")]
@@ -537,7 +545,7 @@ pub(crate) fn open_table(config: &Config, data_dir: &DataDir) -> Result<Arc<dyn 
             Ok(Arc::new(table.map_err(|error| RunError::Table(Box::new(error)))?))
         }
         #[cfg(not(feature = "sled"))]
-        TableKind::Sled => Err(RunError::Table("this build has no sled (build with `--features sled`, or use \"redb\")".into())),
+        TableKind::Sled => Err(RunError::Table("this build has no sled (build with `--features sled`, or use \"lsm\")".into())),
     }
 }
 

@@ -324,7 +324,7 @@ pub enum StoragePlace {
     Folder {
         /// The data folder; made at the first start.
         path: PathBuf,
-        /// Default: redb.
+        /// Default: lsm.
         table: TableKind,
     },
     /// In memory: all is lost when the process ends. Only without a cluster block.
@@ -334,8 +334,8 @@ pub enum StoragePlace {
 /// Which engine keeps the table. (The log is always our own file.)
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TableKind {
-    /// A copy-on-write B-tree; durable.
-    Redb,
+    /// Sorted runs in a log-structured merge tree; durable.
+    Lsm,
     /// Not durable by itself, so rebuilt from the log after an unclean stop. Only in builds with the feature `sled`.
     Sled,
 }

@@ -16,7 +16,7 @@ use storage::log::OpenError as LogError;
 use storage::quarantine::{self, Quarantined, Scope};
 use storage::snapshot::SnapshotError;
 use storage::table::OpenError as TableError;
-use storage::{Disk, Flusher, Log, LogOptions, SnapshotStore, Table};
+use storage::{Disk, Flusher, Log, LogOptions, LsmTable, SnapshotStore, Table};
 use types::FeatureLevels;
 
 use crate::boot::RunError;
@@ -72,7 +72,7 @@ where
         attempts += 1;
         let error = match open(config, data_dir) {
             Ok(state) => match start(state).await {
-                Ok(raft) => return Ok(raft),
+                Ok(raft) => return data_dir.remove_redb_table().map(|()| raft).map_err(RunError::Conversion),
                 Err(error) => error.into(),
             },
             Err(error) => error,
@@ -95,11 +95,26 @@ where
 /// Opens what is in the folder.
 pub(crate) fn open(config: &Config, data_dir: &DataDir) -> Result<State, RunError> {
     let options = LogOptions { segment_bytes: SEGMENT_BYTES, ..LogOptions::default() };
-    Ok(State {
-        log: Log::open(data_dir.disk(), &data_dir.log(), options)?,
-        snapshots: SnapshotStore::open(data_dir.disk(), &data_dir.snapshots())?,
-        table: crate::boot::open_table(config, data_dir)?,
-    })
+    let log = Log::open(data_dir.disk(), &data_dir.log(), options)?;
+    let snapshots = SnapshotStore::open(data_dir.disk(), &data_dir.snapshots())?;
+    let table = match data_dir.has_redb_table().map_err(RunError::Conversion)? {
+        true => convert_table(config, data_dir, &snapshots)?,
+        false => crate::boot::open_table(config, data_dir)?,
+    };
+    Ok(State { log, table, snapshots })
+}
+
+/// Makes the table of a folder that an earlier release has used. It begins as the snapshot, and Raft applies the log to it.
+///
+/// The redb file is not read. It stays until Raft has started, so the earlier release can still use the folder if snapshot and log are not enough.
+fn convert_table(config: &Config, data_dir: &DataDir, snapshots: &SnapshotStore) -> Result<Arc<dyn Table>, RunError> {
+    tracing::info!("the table has the format of an earlier release: rebuilding it from snapshot and log");
+    LsmTable::remove(&*data_dir.disk(), &data_dir.table()).map_err(RunError::Conversion)?;
+    let table = crate::boot::open_table(config, data_dir)?;
+    if let Some(mut snapshot) = snapshots.reader()? {
+        table.replace(&mut snapshot).map_err(|error| RunError::Table(error.into()))?;
+    }
+    Ok(table)
 }
 
 /// What cannot be trusted after an error that is damage.

@@ -4,16 +4,13 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use storage::datadir::scratch_folder;
 use storage::snapshot::{Receiver, SnapshotError};
-use storage::table::RedbTableOptions;
-use storage::{Disk, RedbTable, Table};
+use storage::{Disk, LsmTable, Table};
 
 use crate::data_folder::{DISK_RESERVE_BYTES, DataFolder};
 use crate::handle::Raft;
 use crate::replica::Replica;
-
-/// Bytes of a table for each byte of its snapshot: pages are not full, and a table copies pages that it changes.
-const TABLE_BYTES_PER_BYTE: u64 = 2;
 
 /// Receives snapshot files, and makes tables, beside those that Raft keeps. Each is removed when it is dropped.
 #[derive(Clone)]
@@ -40,9 +37,9 @@ impl Scratch {
     }
 }
 
-/// A temporary table. Its file is removed when this is dropped.
+/// A temporary table. Its files are removed when this is dropped.
 pub struct ScratchTable {
-    table: Option<RedbTable>,
+    table: Option<LsmTable>,
     disk: Arc<dyn Disk>,
     path: PathBuf,
 }
@@ -57,7 +54,7 @@ impl ScratchTable {
 impl Drop for ScratchTable {
     fn drop(&mut self) {
         self.table = None;
-        if let Err(error) = RedbTable::remove(&*self.disk, &self.path) {
+        if let Err(error) = LsmTable::remove(&*self.disk, &self.path) {
             // The next start removes it.
             tracing::warn!(%error, "cannot remove a temporary table");
         }
@@ -65,16 +62,15 @@ impl Drop for ScratchTable {
 }
 
 impl Scratch {
-    /// An empty temporary table for the content of a snapshot of `bytes` bytes, if twice as many fit on the disk beside the reserve. One at a time for
+    /// An empty temporary table for the content of a snapshot of `bytes` bytes, if as many fit on the disk beside the reserve. One at a time for
     /// each `name`.
     pub fn table(&self, name: &str, bytes: u64) -> Result<ScratchTable, storage::table::OpenError> {
         let disk = self.folder.disk();
-        // The next start removes every file with this suffix.
-        let path = self.folder.path().join(format!("{name}{}", storage::disk::TEMPORARY_SUFFIX));
+        let path = scratch_folder(self.folder.path()).join(name);
         let io = |source| storage::table::OpenError::Io { file: path.clone(), source };
-        RedbTable::remove(&**disk, &path).map_err(io)?;
-        self.check_space(bytes.saturating_mul(TABLE_BYTES_PER_BYTE)).map_err(io)?;
-        let table = RedbTable::open(Arc::clone(disk), &path, RedbTableOptions::default())?;
+        LsmTable::remove(&**disk, &path).map_err(io)?;
+        self.check_space(bytes).map_err(io)?;
+        let table = LsmTable::open(Arc::clone(disk), &path)?;
         Ok(ScratchTable { table: Some(table), disk: Arc::clone(disk), path })
     }
 }

@@ -6,8 +6,7 @@ use openraft::StorageError;
 use openraft::errors::ErrorSource;
 use openraft::testing::log::{StoreBuilder, Suite};
 use storage::feature_level::{FEATURE_LEVELS, LevelRecord};
-use storage::table::RedbTableOptions;
-use storage::{Batch, Disk, FsDisk, Log, LogOptions, MemoryDisk, MemoryTable, RedbTable, SnapshotStore, Table, TableView};
+use storage::{Batch, Disk, FsDisk, Log, LogOptions, LsmTable, MemoryDisk, MemoryTable, SnapshotStore, Table, TableView};
 use types::Index;
 
 use crate::config::TypeConfig;
@@ -27,7 +26,7 @@ impl Observer for Deaf {
 #[derive(Clone, Copy)]
 enum Kind {
     Memory,
-    Redb,
+    Lsm,
 }
 
 impl StoreBuilder<TypeConfig, LogStore, Machine, Option<tempfile::TempDir>> for Kind {
@@ -37,7 +36,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, Option<tempfile::TempDir>> for 
         }
         let (folder, path, disk): (_, _, Arc<dyn Disk>) = match self {
             Kind::Memory => (None, "/data".into(), Arc::new(MemoryDisk::new())),
-            Kind::Redb => {
+            Kind::Lsm => {
                 let folder = tempfile::tempdir().map_err(failed)?;
                 let path = folder.path().to_owned();
                 (Some(folder), path, Arc::new(FsDisk))
@@ -48,9 +47,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, Option<tempfile::TempDir>> for 
         std::thread::spawn(move || flusher.run());
         let table: Arc<dyn Table> = match self {
             Kind::Memory => Arc::new(MemoryTable::new()),
-            Kind::Redb => {
-                Arc::new(RedbTable::open(Arc::clone(&disk), &path.join("table.redb"), RedbTableOptions::default()).map_err(failed)?)
-            }
+            Kind::Lsm => Arc::new(LsmTable::open(Arc::clone(&disk), &path.join("table")).map_err(failed)?),
         };
         let snapshots = Arc::new(Snapshots::new(SnapshotStore::open(disk, &path.join("snapshots")).map_err(failed)?));
         let (applied, _) = watch::channel(None);
@@ -68,6 +65,6 @@ async fn openraft_suite_passes_in_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn openraft_suite_passes_on_redb() {
-    Suite::<TypeConfig, LogStore, Machine, Kind, _>::test_all(Kind::Redb).await.unwrap();
+async fn openraft_suite_passes_on_the_lsm_table() {
+    Suite::<TypeConfig, LogStore, Machine, Kind, _>::test_all(Kind::Lsm).await.unwrap();
 }

@@ -21,7 +21,7 @@ pub const ADOPTION_VERSION: u8 = 3;
 pub const KEEPING_VERSION: u8 = 5;
 /// That of one whose cells are staged each by itself.
 const SINGLE: u8 = 2;
-/// How long a piece of a stream of cells is, in bytes, but for the last: a little less than a page of the table that holds 1 MiB.
+/// How long a piece of a stream of cells is, in bytes, but for the last.
 pub const PIECE_BYTES: usize = (1 << 20) - 1024;
 /// The most prefixes that are kept.
 pub const KEPT_MAX: usize = 1024;
@@ -229,9 +229,7 @@ impl Adoption {
         let written: std::collections::BTreeMap<&[u8], Option<&Bytes>> =
             self.batch.writes.iter().map(|write| (&write.key[..], write.value.as_ref())).collect();
         let mut counted = |key: &[u8], revision: Revision, value: &[u8]| {
-            after.keys += 1;
-            after.bytes += (key.len() + value.len()) as u64;
-            after.hash.add(key, revision, value);
+            after.count(key, revision, value);
             put(key, revision, value)
         };
         let is_staged = self.visit_staged(view, &mut |key, value| {

@@ -118,3 +118,15 @@ pub(crate) fn put_position(out: &mut impl BufMut, position: Option<Position>) {
 pub(crate) fn length_field(length: usize) -> u32 {
     u32::try_from(length).expect("lengths are checked against limits below 4 GiB before they are written")
 }
+
+/// The length of the longest prefix that two keys share.
+pub(crate) fn common_prefix_bytes(one: &[u8], other: &[u8]) -> usize {
+    let mut common = 0;
+    for (one, other) in one.as_chunks().0.iter().zip(other.as_chunks().0) {
+        match u64::from_le_bytes(*one) ^ u64::from_le_bytes(*other) {
+            0 => common += 8,
+            difference => return common + difference.trailing_zeros() as usize / 8,
+        }
+    }
+    common + one[common..].iter().zip(&other[common..]).take_while(|(one, other)| one == other).count()
+}

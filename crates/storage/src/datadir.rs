@@ -30,6 +30,9 @@ const JOINING_BYTES_MAX: usize = 256;
 /// A node with this file does not start.
 const GIVEN_UP_FILE: &str = "given-up";
 const GIVEN_UP_BYTES_MAX: usize = 4096;
+pub(crate) const TABLE_FOLDER: &str = "table";
+/// The table of earlier releases, and its two marks.
+pub(crate) const REDB_FILES: [&str; 3] = ["table.redb", "table.redb.closed", "table.redb.failed"];
 const LOCK_FILE: &str = "lock";
 const IDENTITY_FILE: &str = "identity";
 const IDENTITY_BYTES_MAX: usize = 4 << 10;
@@ -161,6 +164,7 @@ impl DataDir {
         }
         found.bound.level.check(levels).map_err(|source| OpenError::Level { dir: path.to_owned(), source })?;
         remove_temporary(&*disk, path).map_err(io)?;
+        clear_scratch(&*disk, path).map_err(io)?;
         identity_file.mend(&*disk, Identity::decode).map_err(refused(path))?;
         let carried_out = quarantine::carry_out(&*disk, path).map_err(|source| match source.kind() {
             io::ErrorKind::InvalidData => OpenError::Corrupt { file: quarantine::note_file(path), what: "what is to be moved aside" },
@@ -286,9 +290,26 @@ impl DataDir {
         self.path.join("journal")
     }
 
-    /// The table's file.
+    /// The table's folder.
     pub fn table(&self) -> PathBuf {
-        self.path.join("table.redb")
+        self.path.join(TABLE_FOLDER)
+    }
+
+    /// Whether the folder has the table of a release that kept it in a redb file. That release ran here last, so [`DataDir::table`] is outdated.
+    pub fn has_redb_table(&self) -> io::Result<bool> {
+        self.disk.exists(&self.path.join(REDB_FILES[0]))
+    }
+
+    /// Removes that table, durably. Call it once [`DataDir::table`] was rebuilt from snapshot and log.
+    pub fn remove_redb_table(&self) -> io::Result<()> {
+        for name in REDB_FILES.iter().rev() {
+            let path = self.path.join(name);
+            if self.disk.exists(&path)? {
+                self.disk.remove(&path)?;
+                self.disk.sync_dir(&self.path)?;
+            }
+        }
+        Ok(())
     }
 
     /// The folder of what the node shows to its peers: its key and its certificate, where it makes them itself.
@@ -394,6 +415,19 @@ fn has_identity(folder: &Path) -> bool {
         let is_file = fs::metadata(&file).is_ok_and(|metadata| metadata.is_file());
         is_file && File::open(&file).and_then(|mut file| file.read_exact(&mut title)).is_ok() && title == *TITLE.as_bytes()
     })
+}
+
+/// Where in a data folder temporary tables are kept, each in a folder of its own. [`DataDir::open`] empties them.
+pub fn scratch_folder(data_folder: &Path) -> PathBuf {
+    data_folder.join("scratch")
+}
+
+fn clear_scratch(disk: &dyn Disk, data_folder: &Path) -> io::Result<()> {
+    let scratch = scratch_folder(data_folder);
+    if !disk.exists(&scratch)? {
+        return Ok(());
+    }
+    disk.list(&scratch)?.iter().try_for_each(|name| crate::LsmTable::remove(disk, &scratch.join(name)))
 }
 
 /// Where in a data folder the node keeps what it shows to its peers.

@@ -25,7 +25,6 @@ mod tests {
     const FORMATS: &[(&str, &str, std::ops::RangeInclusive<u32>)] = &[
         ("ADOPTION_VERSION", "adoption", 2..=crate::adoption::ADOPTION_VERSION as u32),
         ("BATCH_VERSION", "batch", 1..=crate::batch::BATCH_VERSION as u32),
-        ("CLOSED_VERSION", "table-closed", 1..=1),
         ("DATADIR_VERSION", "identity", 1..=crate::datadir::DATADIR_VERSION),
         ("JOURNAL_VERSION", "journal", 1..=1),
         ("KEEPING_VERSION", "adoption", 5..=crate::adoption::KEEPING_VERSION as u32),
@@ -34,7 +33,7 @@ mod tests {
         ("PROVEN_VERSION", "proven", 4..=crate::proof::PROVEN_VERSION as u32),
         ("RECORD_VERSION", "feature-level", 1..=1),
         ("SNAPSHOT_VERSION", "snapshot", 1..=crate::snapshot::SNAPSHOT_VERSION),
-        ("TABLE_VERSION", "table-rows", 1..=crate::table::TABLE_VERSION as u32),
+        ("TABLE_VERSION", "table-manifest", 2..=crate::table::TABLE_VERSION),
     ];
 
     /// That each file is still read, and read rightly, its format's own test says; that none lies there unread, `cargo xtask tidy` does.

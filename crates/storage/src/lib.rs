@@ -35,4 +35,4 @@ pub use log::{Flusher, Log, LogBounds, LogEntry, LogFailure, LogOptions};
 pub use proof::{ProofKey, Proven};
 pub use scrub::IoThrottle;
 pub use snapshot::{SnapshotInfo, SnapshotReader, SnapshotStore};
-pub use table::{Applied, Cell, Change, Committed, MemoryTable, Outcome, RedbTable, Table, TableView};
+pub use table::{Applied, Cell, Change, Committed, LsmTable, MemoryTable, Outcome, Table, TableView};

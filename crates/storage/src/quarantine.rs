@@ -8,7 +8,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::datadir::note_rejoining;
+use crate::datadir::{REDB_FILES, TABLE_FOLDER, note_rejoining};
 use crate::disk::{Disk, OpenMode, parent, read_whole, write_whole};
 
 /// Of what was moved aside so many are kept, the newest ones.
@@ -19,7 +19,6 @@ pub const QUARANTINE_FOLDER: &str = "quarantine";
 const NOTE_FILE: &str = "condemned";
 const NOTE_BYTES_MAX: usize = 64 << 10;
 const REASON_FILE: &str = "reason";
-const TABLE_FILES: [&str; 3] = ["table.redb", "table.redb.closed", "table.redb.failed"];
 const LOG_FOLDER: &str = "log";
 const SNAPSHOT_FOLDER: &str = "snapshots";
 
@@ -96,7 +95,8 @@ pub fn carry_out(disk: &dyn Disk, folder: &Path) -> io::Result<Option<Quarantine
         move_folder(disk, &folder.join(SNAPSHOT_FOLDER), &place.join(SNAPSHOT_FOLDER))?;
     }
     if matches!(scope, Scope::Everything | Scope::Table) {
-        for name in TABLE_FILES {
+        move_folder(disk, &folder.join(TABLE_FOLDER), &place.join(TABLE_FOLDER))?;
+        for name in REDB_FILES {
             move_file(disk, &folder.join(name), &place.join(name))?;
         }
         disk.sync_dir(folder)?;
@@ -140,7 +140,7 @@ fn make_room(disk: &dyn Disk, folder: &Path) -> io::Result<PathBuf> {
     }
     for old in (1..next).rev().skip(QUARANTINES_MAX - 1) {
         let place = place(&quarantine, old);
-        for part in [place.join(LOG_FOLDER), place.join(SNAPSHOT_FOLDER), place] {
+        for part in [place.join(LOG_FOLDER), place.join(SNAPSHOT_FOLDER), place.join(TABLE_FOLDER), place] {
             empty(disk, &part)?;
         }
     }
@@ -198,7 +198,7 @@ mod tests {
     use crate::datadir::is_rejoining;
     use crate::disk::{Fault, FaultPoint, FsDisk, MemoryDisk};
 
-    const FILES: [&str; 5] = ["identity", "log/00000000000000000001.log", "log/durable", "snapshots/1.snapshot", "table.redb"];
+    const FILES: [&str; 5] = ["identity", "log/00000000000000000001.log", "log/durable", "snapshots/1.snapshot", "table/manifest"];
 
     fn fill(disk: &dyn Disk, folder: &Path) {
         for name in FILES {
@@ -222,9 +222,9 @@ mod tests {
             let folder = root.path();
             fill(&FsDisk, folder);
             assert_eq!(carry_out(&FsDisk, folder).unwrap(), None);
-            mark_corrupt(&FsDisk, folder, scope, "table.redb is corrupt at byte 7").unwrap();
+            mark_corrupt(&FsDisk, folder, scope, "table/manifest is corrupt at byte 7").unwrap();
             let done = carry_out(&FsDisk, folder).unwrap().unwrap();
-            assert_eq!((done.scope, &done.reason[..]), (scope, "table.redb is corrupt at byte 7"));
+            assert_eq!((done.scope, &done.reason[..]), (scope, "table/manifest is corrupt at byte 7"));
             for name in FILES {
                 let is_gone = gone.contains(&name);
                 assert_eq!(folder.join(name).exists(), !is_gone, "{scope:?} {name}");

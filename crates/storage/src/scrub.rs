@@ -38,8 +38,8 @@ impl IoThrottle {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// So many bytes were read. `hurries`: somebody waits, so there is no rest.
-    pub(crate) fn pass(&self, bytes: u64, hurries: bool) -> Result<(), Stopped> {
+    /// Counts bytes that were read, and sleeps if they came too fast.
+    pub(crate) fn pass(&self, bytes: u64) -> Result<(), Stopped> {
         if (self.is_stopped)() {
             return Err(Stopped);
         }
@@ -53,9 +53,7 @@ impl IoThrottle {
             }
             std::mem::take(&mut *since_rest)
         };
-        if !hurries {
-            std::thread::sleep(Duration::from_secs_f64(read as f64 / rate.max(1) as f64));
-        }
+        std::thread::sleep(Duration::from_secs_f64(read as f64 / rate.max(1) as f64));
         Ok(())
     }
 }

@@ -19,7 +19,7 @@ use types::{Index, Position, Revision, Term};
 
 use crate::backup_archive::PackError;
 use crate::batch::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::codec::{POSITION_BYTES, Reader, length_field, put_position};
+use crate::codec::{POSITION_BYTES, Reader, common_prefix_bytes, length_field, put_position};
 use crate::disk::{Disk, DiskFile, OpenMode, TEMPORARY_SUFFIX, UNSYNCED_BYTES_MAX, remove_temporary};
 use crate::gzip::{GzipWriter, REPEAT_BYTES_MIN, REPEAT_DISTANCE_MAX, Repeat};
 use crate::hash::StateHash;
@@ -207,7 +207,7 @@ impl SnapshotStore {
         let mut found = Applied { position: applied.position, membership: applied.membership.clone(), ..Applied::default() };
         let mut failed = None;
         view.visit(Bound::Unbounded, Bound::Unbounded, &mut |key, revision, value| {
-            count(&mut found, key, revision, value);
+            found.count(key, revision, value);
             match writer.record(key, revision, value) {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(error) => {
@@ -254,7 +254,7 @@ impl SnapshotStore {
         loop {
             let offset = scan.offset;
             let record = scan.next()?;
-            pace.pass(scan.offset - offset, false)?;
+            pace.pass(scan.offset - offset)?;
             if record.is_none() {
                 break;
             }
@@ -357,12 +357,6 @@ fn open_file(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, Snapshot
     disk.open(path, OpenMode::Read).map_err(|source| SnapshotError::Io { file: path.to_owned(), source })
 }
 
-fn count(found: &mut Applied, key: &[u8], revision: Revision, value: &[u8]) {
-    found.keys += 1;
-    found.bytes += (key.len() + value.len()) as u64;
-    found.hash.add(key, revision, value);
-}
-
 /// A file that is removed unless it gets a final name.
 struct Temporary {
     disk: Arc<dyn Disk>,
@@ -427,7 +421,7 @@ pub(crate) fn write_state(
     let mut found = Applied { position: applied.position, membership: applied.membership.clone(), ..Applied::default() };
     let mut failed = None;
     view.visit(Bound::Unbounded, Bound::Excluded(end), &mut |key, revision, value| {
-        count(&mut found, key, revision, value);
+        found.count(key, revision, value);
         match writer.record(key, revision, value) {
             Ok(()) => ControlFlow::Continue(()),
             Err(error) => {
@@ -498,7 +492,7 @@ impl<S: Sink> Writer<S> {
         }
         head[..4].copy_from_slice(&self.crc.to_le_bytes());
         let at = self.buffer.len() + RECORD_HEAD_BYTES;
-        let (bytes, distance) = (common_bytes(&self.buffer[self.last_key.clone()], key), at - self.last_key.start);
+        let (bytes, distance) = (common_prefix_bytes(&self.buffer[self.last_key.clone()], key), at - self.last_key.start);
         if bytes >= REPEAT_BYTES_MIN && distance <= REPEAT_DISTANCE_MAX {
             self.repeats.push(Repeat { at, bytes, distance });
         }
@@ -532,13 +526,6 @@ impl<S: Sink> Writer<S> {
         whole.update(&sum);
         Ok((self.out, whole.finish()))
     }
-}
-
-/// How many bytes `one` and `two` begin with alike.
-fn common_bytes(one: &[u8], two: &[u8]) -> usize {
-    const STEP: usize = 16;
-    let steps = one.chunks_exact(STEP).zip(two.chunks_exact(STEP)).take_while(|(one, two)| one == two).count() * STEP;
-    steps + one[steps..].iter().zip(&two[steps..]).take_while(|(one, two)| one == two).count()
 }
 
 /// Takes in a snapshot's bytes, in order. Dropped before [`Receiver::finish`], it leaves nothing behind.
@@ -772,7 +759,7 @@ impl Scan {
         if *key <= self.last_key[..] {
             return Err(self.corrupt("keys are out of order"));
         }
-        count(&mut self.found, key, revision, &self.buffer[RECORD_HEAD_BYTES + key_bytes..length]);
+        self.found.count(key, revision, &self.buffer[RECORD_HEAD_BYTES + key_bytes..length]);
         self.sha.update(&self.buffer[..length]);
         let record = self.take(length);
         let key = record.slice(RECORD_HEAD_BYTES..RECORD_HEAD_BYTES + key_bytes);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use storage::table::{RedbTable, RedbTableOptions, Table};
+use storage::table::{CompactOptions, LsmTable, Table};
 use storage::{Batch, Change, Committed, Disk, FsDisk, Log, LogEntry, LogOptions, Write};
 use types::{Index, Position, Term};
 
@@ -43,8 +43,8 @@ fn measure<T>(what: &str, act: impl FnOnce() -> T) -> T {
 fn a_million_secrets_open_in_seconds() {
     let root = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(FsDisk);
-    let table_path = root.path().join("table.redb");
-    let open_table = || RedbTable::open(Arc::clone(&disk), &table_path, RedbTableOptions::default()).unwrap();
+    let table_path = root.path().join("table");
+    let open_table = || LsmTable::open(Arc::clone(&disk), &table_path).unwrap();
     let table = open_table();
     for batch in 0..2 * SECRETS / BATCH {
         let writes = (0..BATCH).map(|at| write(batch * BATCH + at)).collect();
@@ -55,28 +55,14 @@ fn a_million_secrets_open_in_seconds() {
     let applied = table.applied();
     println!("{} records, {} live bytes, {} on disk", applied.keys, applied.bytes, table.disk_bytes());
     drop(table);
-    let table = measure("table, not closed", open_table);
+    let table = measure("table", open_table);
     assert_eq!(table.applied(), applied);
-    // As a kill leaves it: neither closed nor dropped.
-    let killed = root.path().join("killed.redb");
-    let change = Change::Batch(Batch { expectations: vec![], writes: vec![write(1)] });
-    table.apply(&[Committed { position: position(1 << 40), change }]).unwrap();
-    table.flush().unwrap();
-    let unclean = table.applied();
-    std::fs::copy(&table_path, &killed).unwrap();
-    let again = measure("table after a kill", || RedbTable::open(Arc::clone(&disk), &killed, RedbTableOptions::default()).unwrap());
-    assert_eq!(again.applied(), unclean);
-    drop(again);
-    disk.remove(&killed).unwrap();
     measure("recount of every cell, as a scrub does", || table.view().unwrap().verify().unwrap());
     let began = Instant::now();
-    assert!(table.compact().unwrap());
-    println!("rewrite: {:?}, then {} on disk", began.elapsed(), table.disk_bytes());
+    while table.compact(CompactOptions { is_idle: true, space_bytes: u64::MAX }).unwrap() {}
+    println!("merges: {:?}, then {} on disk", began.elapsed(), table.disk_bytes());
     drop(table);
-    let table = measure("rewritten table, walked through", open_table);
-    measure("close", || table.close().unwrap());
-    drop(table);
-    measure("the same, compared with what it was when it was closed", open_table);
+    measure("merged table", open_table);
     log(&disk, root.path());
 }
 

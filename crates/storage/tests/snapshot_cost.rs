@@ -9,8 +9,8 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use storage::adoption::{Adoption, PIECE_BYTES, Staged, pack_cell};
 use storage::backup_archive::{About, Unpacker, pack};
-use storage::table::RedbTableOptions;
-use storage::{Batch, Change, Committed, FsDisk, Outcome, RedbTable, SnapshotStore, Table, Write};
+use storage::table::CompactOptions;
+use storage::{Batch, Change, Committed, FsDisk, LsmTable, Outcome, SnapshotStore, Table, Write};
 use types::{Index, Position, Term};
 
 /// As the program's own: freed memory is wiped.
@@ -69,7 +69,7 @@ fn timed<T>(what: &str, act: impl FnOnce() -> T) -> T {
 fn cost_of_each_step() {
     let folder = tempfile::tempdir().unwrap();
     let disk = Arc::new(FsDisk);
-    let open = |name: &str| RedbTable::open(disk.clone(), &folder.path().join(name), RedbTableOptions::default()).unwrap();
+    let open = |name: &str| LsmTable::open(disk.clone(), &folder.path().join(name)).unwrap();
     let table = open("table");
     let mut index = 0;
     timed("fill the table", || {
@@ -83,7 +83,7 @@ fn cost_of_each_step() {
         table.flush().unwrap();
     });
     println!("{} cells, {} MiB", table.applied().keys, table.applied().bytes >> 20);
-    timed("rewrite the table", || table.compact().unwrap());
+    timed("merge the table's runs", || table.compact(CompactOptions { is_idle: true, space_bytes: u64::MAX }).unwrap());
     let about = About {
         id: "cost".into(),
         cluster_id: "00000000-0000-0000-0000-000000000001".into(),

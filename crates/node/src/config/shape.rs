@@ -511,9 +511,14 @@ fn node_id(section: &Section<'_>, text: &str) -> Option<NodeId> {
 fn raft_storage(section: &Section<'_>) -> Option<StorageConfig> {
     let path = files::data_folder(section, "path");
     let node_id = section.required_text("node_id", "n1").and_then(|text| node_id(section, text));
-    let table = section.choice("table", &[("redb", TableKind::Redb), ("sled", TableKind::Sled)]);
+    let table = if section.is_text("table", "redb") {
+        section.warning("table", "\"redb\" was replaced by \"lsm\", which is used instead (remove this line)");
+        Some(TableKind::Lsm)
+    } else {
+        section.choice("table", &[("lsm", TableKind::Lsm), ("sled", TableKind::Sled)])
+    };
     if table == Some(TableKind::Sled) && !cfg!(feature = "sled") {
-        section.mistake("table", "\"sled\" is not in this build (write \"redb\", or build with --features sled)");
+        section.mistake("table", "\"sled\" is not in this build (write \"lsm\", or build with --features sled)");
     }
     let compaction = compaction(section);
     let scrub_interval = section.duration("scrub_interval", super::SCRUB_INTERVAL_DEFAULT, Duration::ZERO..=super::SCRUB_INTERVAL_MAX);

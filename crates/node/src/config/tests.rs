@@ -118,7 +118,7 @@ fn a_single_node_has_vaults_defaults() {
             },
             storage: StorageConfig {
                 node_id: NodeId::parse("n1").unwrap(),
-                place: StoragePlace::Folder { path: folder.path().join("data"), table: TableKind::Redb },
+                place: StoragePlace::Folder { path: folder.path().join("data"), table: TableKind::Lsm },
                 join: JoinConfig::default(),
                 compaction: raft::Compaction::default(),
                 scrub_interval: SCRUB_INTERVAL_DEFAULT,
@@ -173,7 +173,7 @@ fn every_key_is_heard() {
           telemetry { unauthenticated_metrics_access = true }
         }
         telemetry { disable_hostname = true, prometheus_retention_time = "0s" }
-        storage "raft" { path = "/data", node_id = "n1", table = "redb" }
+        storage "raft" { path = "/data", node_id = "n1", table = "lsm" }
         cluster {
           listen        = "0.0.0.0:8201"
           tls_ca_file   = "ca.pem"
@@ -212,7 +212,7 @@ fn every_key_is_heard() {
     assert_eq!(config.listener.json, types::JsonLimits { string_bytes: 2_097_152, elements: 50, ..types::JsonLimits::default() });
     assert_eq!(config.listener.request_duration_max, Duration::from_secs(90));
     assert_eq!(config.listener.header_read_timeout, Duration::from_secs(5));
-    assert_eq!(config.storage.place, StoragePlace::Folder { path: "/data".into(), table: TableKind::Redb });
+    assert_eq!(config.storage.place, StoragePlace::Folder { path: "/data".into(), table: TableKind::Lsm });
     assert_eq!(cluster.listen, "0.0.0.0:8201".parse().unwrap());
     let ClusterIdentity::Brought { tls, .. } = cluster.identity else { panic!("certificates were brought") };
     assert_eq!(tls, PeerTlsFiles { ca: at("ca.pem"), cert: at("n1.pem"), key: at("n1-key.pem") });
@@ -478,7 +478,7 @@ fn each_mistake_in_a_block_names_its_place_and_cure() {
             NODE,
             "node_id = \"n1\"",
             "node_id = \"n1\"\n  table = \"rocksdb\"",
-            r#"node1.hcl:10: storage.table: "rocksdb" is not one of "redb", "sled""#,
+            r#"node1.hcl:10: storage.table: "rocksdb" is not one of "lsm", "sled""#,
         ),
         (NODE, "\"data\"", "\"\"", r#"node1.hcl:8: storage.path: is empty (name the data folder, such as "/var/lib/conclave")"#),
         (
@@ -756,7 +756,7 @@ fn a_file_is_read_from_its_own_folder_and_only_if_it_is_one() {
     let folder = folder();
     put(folder.path(), "node1.hcl", NODE, 0o644);
     let path = folder.path().join("node1.hcl");
-    let place = StoragePlace::Folder { path: folder.path().join("data"), table: TableKind::Redb };
+    let place = StoragePlace::Folder { path: folder.path().join("data"), table: TableKind::Lsm };
     assert_eq!(load(&path).unwrap().storage.place, place);
     assert_eq!(load(&path).unwrap().sources, [path]);
 
@@ -1036,7 +1036,7 @@ fn several_files_are_one_configuration() {
 
     let [a, c] = ["a.hcl", "c.json"].map(|name| folder.path().join(name));
     let config = Config::load(&[a.clone(), conf.clone()]).unwrap();
-    let place = StoragePlace::Folder { path: conf.join("data"), table: TableKind::Redb };
+    let place = StoragePlace::Folder { path: conf.join("data"), table: TableKind::Lsm };
     assert_eq!(config.storage.place, place, "a relative path starts at its own file's folder");
     assert_eq!(config.sources, [a.clone(), conf.clone()]);
 

@@ -344,10 +344,9 @@ impl Damage {
 }
 
 /// Whether another cluster's file in this place is as valid as this node's own, so that only others notice the exchange: the peers know
-/// this node's key and refuse another; a table of another cluster is encrypted under another root key, and cannot be unsealed.
+/// this node's key and refuse another.
 fn is_whole_by_itself(path: &Path) -> bool {
-    let folder = Path::new(FOLDER);
-    path.starts_with(folder.join("peer")) || path == folder.join("table.redb")
+    path.starts_with(Path::new(FOLDER).join("peer"))
 }
 
 /// How a case ended.

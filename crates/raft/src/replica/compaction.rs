@@ -1,8 +1,8 @@
 //! Keeps this node's files in proportion to the data in them. When the log has grown by entries or by size, a snapshot is made and the log is purged
-//! up to its newest entries. When the table file is much larger than its content, it is rewritten.
+//! up to its newest entries. The table is flushed, and its files are merged.
 //!
-//! Always: one at a time; the log keeps what the newest snapshot does not hold; while the node takes writes, the time between two rewrites of the table
-//! is many times as long as the last one took, so that writes are hardly slower.
+//! Always: the log keeps what the newest snapshot does not hold. A snapshot copies the whole table, so the larger the table, the rarer snapshots
+//! are: what they add to the cost of a write does not grow with the table.
 //! Knows nothing of what is stored.
 
 use std::sync::Arc;
@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::Table;
+use storage::table::CompactOptions;
 use tokio::time::Instant;
 use types::Index;
 
 use super::Replica;
-use crate::data_folder::{DataFolder, FLUSH_RESERVE_BYTES};
+use crate::data_folder::{DISK_RESERVE_BYTES, DataFolder, FLUSH_RESERVE_BYTES};
 use crate::handle::OpenRaft;
 use crate::start::Flushing;
 use crate::tasks::Tasks;
@@ -25,19 +26,22 @@ const TABLE_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A log of fewer bytes than this is not purged.
 pub const LOG_BYTES_MIN: u64 = 2 << 20;
-/// A log of so many bytes, or of as many as the table holds, is purged at once and not only at the interval.
+/// A log of so many bytes, and of [`LOG_GROWTH_MAX`] times what the table holds, is purged at once and not only at the interval.
 pub const LOG_BYTES_PRESSING: u64 = 64 << 20;
+/// The expansion factor of Ongaro, "Consensus: Bridging Theory and Practice", section 5.1.2.
+const LOG_GROWTH_MAX: u64 = 2;
+/// While the node takes writes, snapshots at the interval copy at most so many bytes a second on average.
+const SNAPSHOT_BYTES_PER_SECOND: u64 = 2 << 20;
 /// The log may reach this fraction of the table's bytes before it is purged at the interval.
 const LOG_SHARE: u64 = 8;
 /// The fraction of that size which a purge keeps, for followers that lag.
 const KEPT_SHARE: u64 = 4;
-/// The table is rewritten when its file is larger than its content by a fifth (or than after the last rewrite by a twentieth, for values that do not
-/// fit pages well) and by this many bytes.
-const TABLE_SLACK_BYTES: u64 = 1 << 20;
-/// Rewrites take at most this fraction of the time while the node takes writes.
-const REWRITE_SHARE: u32 = 20;
-/// Free space that a rewrite leaves on the disk.
-const REWRITE_RESERVE_BYTES: u64 = 256 << 20;
+/// A table to which nothing was applied for so many checks is idle.
+const IDLE_CHECKS: u32 = 5;
+/// The pause after a merge that failed.
+const MERGE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// Free space that a merge leaves on the disk.
+const MERGE_RESERVE_BYTES: u64 = 2 * DISK_RESERVE_BYTES;
 
 /// When a node makes snapshots and what it keeps of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,13 +84,13 @@ fn is_snapshot_due(entries: u64, log: u64, live: u64, limits: &Compaction, at_in
     let (most, _) = log_bytes(live);
     match at_interval {
         true => entries >= limits.entries || log >= most,
-        false => log >= LOG_BYTES_PRESSING.max(live),
+        false => log >= LOG_BYTES_PRESSING.max(live.saturating_mul(LOG_GROWTH_MAX)),
     }
 }
 
-/// `floor`: the size of the file after the last rewrite, in percent of its content.
-fn is_table_wasteful(sizes: &Sizes, floor: u64) -> bool {
-    sizes.table > sizes.live / 100 * (floor + floor / 20).max(120) + TABLE_SLACK_BYTES
+/// The shortest time between two snapshots of a busy node, unless the log presses.
+fn snapshot_pause(live: u64) -> Duration {
+    Duration::from_secs(live / SNAPSHOT_BYTES_PER_SECOND)
 }
 
 impl Replica {
@@ -108,7 +112,7 @@ impl Replica {
     }
 }
 
-/// The two tasks that keep this node's files in order.
+/// The three tasks that keep this node's files in order.
 #[derive(Clone)]
 pub(crate) struct Compactor {
     replica: Replica,
@@ -123,11 +127,10 @@ impl Compactor {
         Compactor { replica, raft, folder, tasks, flushing }
     }
 
-    /// Makes snapshots, purges the log and rewrites the table, until the node stops.
-    pub(crate) async fn compact(self, limits: Compaction) {
+    /// Makes snapshots and purges the log, until the node stops.
+    pub(crate) async fn compact_log(self, limits: Compaction) {
         let mut checked_at = Instant::now();
-        let mut rewrite_after = Instant::now();
-        let mut floor = 100;
+        let mut snapshot_at = Instant::now();
         let mut applied_before = None;
         while self.tasks.sleep(limits.interval.min(CHECK_INTERVAL)).await {
             let at_interval = checked_at.elapsed() >= limits.interval;
@@ -136,34 +139,24 @@ impl Compactor {
             }
             let Progress { applied, snapshot, purged } = self.progress();
             let sizes = self.replica.sizes();
+            let is_quiet = at_interval && std::mem::replace(&mut applied_before, applied) == applied;
+            let is_routine = at_interval && (is_quiet || snapshot_at.elapsed() >= snapshot_pause(sizes.live));
             let entries = applied.map_or(0, |applied| applied.0 + 1).saturating_sub(snapshot.map_or(0, |snapshot| snapshot.0 + 1));
-            if entries > 0 && is_snapshot_due(entries, sizes.log, sizes.live, &limits, at_interval) {
+            let purgeable = self.replica.purgeable(&limits, sizes.live, snapshot, is_quiet).filter(|through| Some(*through) > purged);
+            let purge = purgeable.filter(|_| at_interval || sizes.log >= LOG_BYTES_PRESSING);
+            // A log that is about to be purged presses no more.
+            let log = if purge.is_some() && !is_routine { 0 } else { sizes.log };
+            if entries > 0 && is_snapshot_due(entries, log, sizes.live, &limits, is_routine) {
+                snapshot_at = Instant::now();
                 // Raft has ended: so does the node.
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }
             }
-            let is_quiet = at_interval && std::mem::replace(&mut applied_before, applied) == applied;
-            if (at_interval || sizes.log >= LOG_BYTES_PRESSING)
-                && let Some(through) =
-                    self.replica.purgeable(&limits, sizes.live, snapshot, is_quiet).filter(|through| Some(*through) > purged)
+            if let Some(through) = purge
                 && self.raft.trigger().purge_log(through.0).await.is_err()
             {
                 return;
-            }
-            if at_interval
-                && (is_quiet || rewrite_after <= Instant::now())
-                && is_table_wasteful(&sizes, floor)
-                && self.folder.has_space_for(sizes.live * 2 + REWRITE_RESERVE_BYTES)
-            {
-                let began = Instant::now();
-                // Closing the table ends the rewrite.
-                if self.tasks.until_stop(self.rewrite_table(sizes.table)).await.is_none() {
-                    return;
-                }
-                rewrite_after = Instant::now() + began.elapsed() * REWRITE_SHARE;
-                let Sizes { live, table, .. } = self.replica.sizes();
-                floor = table.saturating_mul(100).checked_div(live).unwrap_or(100);
             }
         }
     }
@@ -175,12 +168,24 @@ impl Compactor {
         Progress { applied: index(&metrics.last_applied), snapshot: index(&metrics.snapshot), purged: index(&metrics.purged) }
     }
 
-    async fn rewrite_table(&self, before: u64) {
-        match self.on_table(|table| table.compact()).await {
-            Some(Ok(true)) => tracing::info!(before_bytes = before, bytes = self.replica.table.disk_bytes(), "rewrote the table"),
-            Some(Ok(false)) => tracing::debug!("did not rewrite the table: too much changed meanwhile, or it was closed"),
-            Some(Err(error)) => tracing::error!(error = &error as &dyn std::error::Error, "cannot rewrite the table"),
-            None => {}
+    /// Merges the table's files whenever that is due, until the node stops.
+    pub(crate) async fn compact_table(self) {
+        let (mut applied_before, mut quiet_checks, mut pause) = (None, 0_u32, CHECK_INTERVAL);
+        while self.tasks.sleep(pause).await {
+            let applied = self.replica.table.applied().position;
+            quiet_checks = if std::mem::replace(&mut applied_before, applied) == applied { quiet_checks.saturating_add(1) } else { 0 };
+            let space_bytes = self.folder.free_bytes().unwrap_or(0).saturating_sub(MERGE_RESERVE_BYTES);
+            let options = CompactOptions { is_idle: quiet_checks >= IDLE_CHECKS, space_bytes };
+            // Closing the table ends a merge.
+            let Some(Some(merged)) = self.tasks.until_stop(self.on_table(move |table| table.compact(options))).await else { return };
+            pause = match merged {
+                Ok(true) => Duration::ZERO,
+                Ok(false) => CHECK_INTERVAL,
+                Err(error) => {
+                    tracing::error!(error = &error as &dyn std::error::Error, "cannot merge the table's files");
+                    MERGE_RETRY_INTERVAL
+                }
+            };
         }
     }
 
@@ -238,20 +243,11 @@ mod tests {
             // Between the intervals only when it presses.
             (50_000, 2 * MIB, 0, false, false),
             (4_000, 64 * MIB, 0, false, true),
-            (4_000, 64 * MIB, 100 * MIB, false, false),
-            (4_000, 100 * MIB, 100 * MIB, false, true),
+            (4_000, 199 * MIB, 100 * MIB, false, false),
+            (4_000, 200 * MIB, 100 * MIB, false, true),
         ] {
             let due = is_snapshot_due(entries, log, live, &limits, at_interval);
             assert_eq!(due, want, "{entries} entries, {log} bytes for {live}, at the interval: {at_interval}");
         }
-    }
-
-    #[test]
-    fn a_table_is_wasteful_if_a_rewrite_would_help() {
-        let sizes = |live, table| Sizes { live, table, ..Sizes::default() };
-        assert!(!is_table_wasteful(&sizes(0, 1 << 20), 100));
-        assert!(!is_table_wasteful(&sizes(20 << 20, 24 << 20), 100));
-        assert!(is_table_wasteful(&sizes(20 << 20, 26 << 20), 100));
-        assert!(!is_table_wasteful(&sizes(20 << 20, 26 << 20), 130), "no rewrite could do better");
     }
 }

@@ -302,12 +302,14 @@ async fn snapshot_after(handovers: u64) -> (Vec<Raft>, Vec<u8>) {
 async fn a_snapshot_that_no_leader_made_is_refused_and_of_several_the_last_counts() {
     use peer::snapshot_chunk::Part;
     let (nodes, own) = snapshot_after(0).await;
-    let (_others, foreign) = snapshot_after(4).await;
+    let (others, foreign) = snapshot_after(4).await;
     for number in 0..30 {
         nodes[0].propose(put("k", &number.to_string(), None)).await.unwrap();
     }
     let leader = leader(&nodes).unwrap();
     let (term, follower) = (nodes[leader].status().term.0, &nodes[1 - leader]);
+    // A busy machine has more elections than handovers.
+    let foreign_term = others.iter().map(|node| node.status().term.0).max().unwrap();
     let header = |term: u64, file: &[u8]| {
         let vote = peer::Vote { term, node_id: id(leader as u64 + 1).to_string(), committed: true };
         Part::Header(peer::SnapshotHeader { vote: Some(vote), size_bytes: file.len() as u64 })
@@ -320,7 +322,7 @@ async fn a_snapshot_that_no_leader_made_is_refused_and_of_several_the_last_count
     for (term, file, length, why) in [
         (term, &own, own.len() - 1, "Snapshot"),
         (term - 1, &own, own.len(), "later term"),
-        (term + 4, &foreign, foreign.len(), "contradicts"),
+        (term.max(foreign_term) + 1, &foreign, foreign.len(), "contradicts"),
     ] {
         let refused = sent(term, file, length).await.unwrap_err();
         assert!(refused.contains(why), "{why}: {refused}");

@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt};
 use proto::peer;
 use raft::{AppendStream, Compaction, Flushing, Member, Observer, Parts, Peer, Raft, Sizes, Timing, Transport, TransportError};
 use storage::feature_level::FEATURE_LEVELS;
-use storage::table::{RedbTable, RedbTableOptions};
+use storage::table::LsmTable;
 use storage::{Batch, Disk, FsDisk, Log, LogOptions, SnapshotStore, TableView, Write};
 use types::{Index, NodeId, SystemClock};
 
@@ -89,7 +89,7 @@ impl Observer for Deaf {
 async fn start(root: &Path) -> Raft {
     let disk: Arc<dyn Disk> = Arc::new(FsDisk);
     let options = LogOptions { segment_bytes: SEGMENT_BYTES, ..LogOptions::default() };
-    let table = RedbTable::open(Arc::clone(&disk), &root.join("table.redb"), RedbTableOptions::default()).unwrap();
+    let table = LsmTable::open(Arc::clone(&disk), &root.join("table")).unwrap();
     let raft = Raft::start(Parts {
         node_id: NodeId::from(1),
         timing: Timing::default(),

@@ -108,8 +108,8 @@ impl std::fmt::Debug for DiskLock {
 /// The ending of files that are being written; [`remove_temporary`] clears them away.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// Who writes more than this to a file syncs it on the way: the log shares the disk, and its syncs would wait for all of it.
-pub(crate) const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
+/// A large file is synced whenever so many bytes are written. The log shares the disk, and its syncs wait for everything that is being written.
+pub(crate) const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// Puts `bytes` into the file at `path` so that, whenever power is lost, it holds either what it held before or all of `bytes`.
 ///

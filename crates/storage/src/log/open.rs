@@ -105,7 +105,7 @@ pub(super) fn verify(segments: &[(u32, Arc<Segment>)], last_bytes: u64, pace: &I
             let offset = window.offset;
             let (head, _) = window.frame(replay.sequence + 1, replay.checksum)?.map_err(|bad| window.corrupt(offset, bad.what))?;
             (replay.sequence, replay.checksum) = (head.sequence, head.checksum);
-            pace.pass(window.offset - offset, false)?;
+            pace.pass(window.offset - offset)?;
         }
     }
     Ok(())

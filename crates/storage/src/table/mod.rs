@@ -8,6 +8,7 @@
 use std::fmt;
 use std::io;
 use std::ops::{Bound, ControlFlow};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,17 +22,17 @@ use crate::scrub::{IoThrottle, Stopped};
 use crate::snapshot::{SnapshotError, SnapshotReader};
 
 pub mod conformance;
+mod lsm;
 mod memory;
 mod memtable;
 mod overlay;
-mod redb;
 mod revision_cache;
 #[cfg(any(test, feature = "sled"))]
 mod sled;
 mod write_filter;
 
+pub use self::lsm::{LsmTable, OpenError, TABLE_VERSION};
 pub use self::memory::MemoryTable;
-pub use self::redb::{LAYER_BYTES_MAX, OpenError, RedbTable, RedbTableOptions, TABLE_VERSION};
 #[cfg(any(test, feature = "sled"))]
 pub use self::sled::SledTable;
 
@@ -98,6 +99,24 @@ pub struct Applied {
     pub hash: StateHash,
 }
 
+impl Applied {
+    /// Adds a cell to the totals.
+    pub(crate) fn count(&mut self, key: &[u8], revision: Revision, value: &[u8]) {
+        self.keys += 1;
+        self.bytes += (key.len() + value.len()) as u64;
+        self.hash.add(key, revision, value);
+    }
+}
+
+/// What [`Table::compact`] needs to know of the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CompactOptions {
+    /// Whether nothing has been written for a while, so that it is worth more work to save space.
+    pub is_idle: bool,
+    /// How much of the disk it may use meanwhile, in bytes.
+    pub space_bytes: u64,
+}
+
 /// A consistent state of a table that later changes do not touch.
 pub trait TableView: Send + Sync {
     /// What this state is the result of.
@@ -132,9 +151,7 @@ pub trait TableView: Send + Sync {
         let kept = self.applied()?;
         let mut found = Applied { position: kept.position, membership: kept.membership.clone(), ..Applied::default() };
         self.visit(Bound::Unbounded, Bound::Unbounded, &mut |key, revision, value| {
-            found.keys += 1;
-            found.bytes += (key.len() + value.len()) as u64;
-            found.hash.add(key, revision, value);
+            found.count(key, revision, value);
             ControlFlow::Continue(())
         })?;
         if found == kept { Ok(found) } else { Err(ReadError::Diverged { kept: Box::new(kept), found: Box::new(found) }) }
@@ -161,7 +178,7 @@ pub trait Table: Send + Sync + 'static {
     /// Makes everything applied so far durable and returns up to where that is, see [`Table::durable`].
     fn flush(&self) -> Result<Option<Position>, FlushError>;
 
-    /// Flushes for the last time: nothing is applied or read any more. A later open of the same file is quicker for it.
+    /// Flushes for the last time, and waits for a compaction to stop: nothing is applied or read any more.
     fn close(&self) -> Result<(), FlushError> {
         self.flush().map(drop)
     }
@@ -189,17 +206,17 @@ pub trait Table: Send + Sync + 'static {
     /// # Errors
     /// What is damaged: the table must be rebuilt.
     fn scrub(&self, pace: &Arc<IoThrottle>) -> Result<(), ScrubError> {
-        pace.pass(self.applied().bytes, false)?;
+        pace.pass(self.applied().bytes)?;
         self.view()?.verify()?;
         Ok(())
     }
 
-    /// Gives the disk back what deletes and overwrites have left unused, if it can: rewrites the table. Applies, flushes and reads
-    /// go on meanwhile. Answers whether it did; a table that is not on disk has nothing to give back.
+    /// Merges some of the table's files if that is due, which frees the space of overwritten and deleted cells. Applies, flushes and reads
+    /// go on meanwhile. Returns whether it merged any: then another merge may be due.
     ///
     /// # Errors
     /// The table goes on as it was, unless it fails by itself.
-    fn compact(&self) -> Result<bool, CompactError> {
+    fn compact(&self, _options: CompactOptions) -> Result<bool, CompactError> {
         Ok(false)
     }
 
@@ -215,8 +232,14 @@ pub enum EngineError {
     #[error("table: {0}")]
     Engine(String),
     /// The disk failed.
-    #[error("table file")]
-    Io(#[source] io::Error),
+    #[error("table file {}", file.display())]
+    Io {
+        /// The file or folder.
+        file: PathBuf,
+        /// The disk's error.
+        #[source]
+        source: io::Error,
+    },
     /// An earlier error left the table unusable until it is opened again.
     #[error("table failed before")]
     Failed,
@@ -292,15 +315,15 @@ pub enum ApplyError {
 #[error("make the table durable")]
 pub struct FlushError(#[from] pub EngineError);
 
-/// Why a table was not made smaller. It is as it was.
+/// Why files of a table were not merged. It is as it was.
 #[derive(Debug, thiserror::Error)]
 pub enum CompactError {
     /// What is stored could not be read, or is damaged: see the cause.
     #[error("read the table")]
     Read(#[from] ReadError),
-    /// The copy could not be written.
-    #[error("write the table anew")]
-    Write(#[source] EngineError),
+    /// The merged file could not be written.
+    #[error("write the merged file")]
+    Write(#[from] EngineError),
 }
 
 /// Why a snapshot did not take the table's place. The table is as it was.

@@ -99,10 +99,7 @@ impl Drop for SledStore {
 }
 
 fn engine(error: sled::Error) -> EngineError {
-    match error {
-        sled::Error::Io(source) => EngineError::Io(source),
-        other => EngineError::Engine(other.to_string()),
-    }
+    EngineError::Engine(error.to_string())
 }
 
 fn decode(stored: &[u8]) -> Result<Cell, ReadError> {

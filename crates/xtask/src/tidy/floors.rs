@@ -18,15 +18,15 @@ const CLIENT: (&str, &[&str]) = ("conclave-client", &["conclave-proto", "conclav
 
 /// Outside crates that a floor must not know of, and what they would bring.
 const MUST_NOT_KNOW: [(&str, &[&str], &str); 9] = [
-    ("types", &["tokio", "tonic", "ring", "redb", "openraft", "axum"], "async, disk, network or cryptography"),
-    ("crypto", &["tokio", "tonic", "redb", "openraft", "axum", "hyper"], "disk or network"),
-    ("conclave-proto", &["tokio", "redb", "openraft", "axum", "ring"], "behaviour"),
+    ("types", &["tokio", "tonic", "ring", "sled", "openraft", "axum"], "async, disk, network or cryptography"),
+    ("crypto", &["tokio", "tonic", "sled", "openraft", "axum", "hyper"], "disk or network"),
+    ("conclave-proto", &["tokio", "sled", "openraft", "axum", "ring"], "behaviour"),
     ("storage", &["openraft", "tonic", "axum", "hyper"], "Raft's roles or the network"),
-    ("raft", &["axum", "redb", "ring"], "HTTP, the table's engine or keys"),
-    ("barrier", &["openraft", "axum", "hyper", "redb"], "HTTP, openraft or the table's engine"),
-    ("backend", &["openraft", "axum", "hyper", "tonic", "redb", "ring", "http"], "HTTP, storage or keys"),
-    ("engine", &["openraft", "axum", "hyper", "tonic", "redb", "ring"], "HTTP, storage or keys"),
-    ("service", &["openraft", "axum", "hyper", "tonic", "redb", "http"], "sockets or status codes"),
+    ("raft", &["axum", "sled", "ring"], "HTTP, the table's engine or keys"),
+    ("barrier", &["openraft", "axum", "hyper", "sled"], "HTTP, openraft or the table's engine"),
+    ("backend", &["openraft", "axum", "hyper", "tonic", "sled", "ring", "http"], "HTTP, storage or keys"),
+    ("engine", &["openraft", "axum", "hyper", "tonic", "sled", "ring"], "HTTP, storage or keys"),
+    ("service", &["openraft", "axum", "hyper", "tonic", "sled", "http"], "sockets or status codes"),
 ];
 
 /// One package of the workspace, as `cargo metadata` tells of it.

@@ -1,0 +1,264 @@
+//! [`Run`]: a file of sorted cells and tombstones that never changes once it is written.
+//!
+//! Always: no byte is used before its checksum was found right. A block's checksum covers its offset, and the manifest has the checksum of all the
+//! rest, so a block or a file in the wrong place is damage too. Index and filter are in memory; blocks are cached by the operating system only.
+//! Knows no other runs. Layout: `docs/storage-format.md`, "Table".
+
+use std::cmp::Ordering;
+use std::io;
+use std::ops::{Bound, Range};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use types::Revision;
+
+use super::entry::{Entry, Search};
+use super::filter::{Filter, KeyHash};
+use super::index::{BlockIndex, Location};
+use super::manifest::RunInfo;
+use super::{FileError, OpenError};
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::scrub::IoThrottle;
+use crate::table::{Cell, ScrubError};
+
+/// A block's length before its entries, and its checksum after them, in bytes each.
+pub(super) const FIELD_BYTES: usize = 4;
+/// The most that a scan reads ahead, in bytes. It begins with one block, and doubles with each read.
+const READ_AHEAD_BYTES_MAX: usize = 128 << 10;
+
+const SUFFIX: &str = ".run";
+
+/// The file of the run with this number.
+pub(super) fn run_path(folder: &Path, number: u64) -> PathBuf {
+    folder.join(format!("{number:012}{SUFFIX}"))
+}
+
+/// The number of a run's file, if the name is one.
+pub(super) fn run_number(name: &str) -> Option<u64> {
+    name.strip_suffix(SUFFIX)?.parse().ok()
+}
+
+/// The checksum of the block at `offset`, over its length and its entries.
+pub(super) fn block_checksum(offset: u64, content: &[u8]) -> u32 {
+    crc32c::crc32c_append(offset as u32 ^ (offset >> 32) as u32, content)
+}
+
+/// An open run. It stays readable after its file is removed.
+pub(super) struct Run {
+    pub(super) info: RunInfo,
+    pub(super) path: PathBuf,
+    file: Arc<dyn DiskFile>,
+    index: BlockIndex,
+    filter: Filter,
+}
+
+impl Run {
+    /// Opens the run that a manifest describes. Reads index and filter, and no block.
+    pub(super) fn open(disk: &dyn Disk, folder: &Path, info: RunInfo) -> Result<Run, FileError> {
+        let path = run_path(folder, info.number);
+        let file = disk.open(&path, OpenMode::Read).map_err(|source| match source.kind() {
+            io::ErrorKind::NotFound => FileError::corrupt(&path, "it is missing"),
+            _ => FileError::io(&path, source),
+        })?;
+        let tail = read_tail(&*file, &path, &info)?;
+        Run::new(info, path, file, tail)
+    }
+
+    /// `tail`: index and filter, as they are stored.
+    pub(super) fn new(info: RunInfo, path: PathBuf, file: Arc<dyn DiskFile>, mut tail: Bytes) -> Result<Run, FileError> {
+        let index = BlockIndex::decode(tail.split_to(info.index_bytes as usize), 0..info.blocks_bytes);
+        match index.zip(Filter::decode(tail)) {
+            Some((index, filter)) => Ok(Run { info, path, file, index, filter }),
+            None => Err(FileError::corrupt(&path, "its index or filter is malformed")),
+        }
+    }
+
+    /// What this run says of a key: a cell, that it was deleted, or nothing.
+    pub(super) fn get(&self, key: &[u8], hash: KeyHash) -> Result<Option<Option<Cell>>, FileError> {
+        if !self.filter.may_contain(hash) {
+            return Ok(None);
+        }
+        let Location::Within(block) = self.index.locate(key) else { return Ok(None) };
+        let mut bytes = vec![0; (block.end - block.start) as usize];
+        read_exact(&*self.file, &self.path, &mut bytes, block.start)?;
+        let mut entries = self.check_block(&bytes, block.start)?;
+        let mut search = Search::new(key);
+        while !entries.is_empty() {
+            let entry = Entry::decode(&mut entries).ok_or_else(|| self.corrupt_block(block.start))?;
+            match search.compare(&entry) {
+                Ordering::Less => {}
+                Ordering::Equal => {
+                    let cell = |value| Cell { revision: Revision(entry.number), value: Bytes::copy_from_slice(value) };
+                    return Ok(Some(entry.value.map(cell)));
+                }
+                Ordering::Greater => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// A cursor at the first key from `start` on. `None`: the run has no such key.
+    pub(super) fn cursor(&self, start: Bound<&[u8]>) -> Result<Option<RunCursor<'_>>, FileError> {
+        let from = match start {
+            Bound::Included(key) | Bound::Excluded(key) => key,
+            Bound::Unbounded => &[],
+        };
+        let (Location::Before(block) | Location::Within(block)) = self.index.locate(from) else { return Ok(None) };
+        let mut cursor =
+            RunCursor { blocks: Blocks::new(self, block), entries: 0..0, key: Vec::new(), revision: Revision::ABSENT, value: None };
+        while cursor.advance()? {
+            if &cursor.key[..] > from || (cursor.key == from && !matches!(start, Bound::Excluded(_))) {
+                return Ok(Some(cursor));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the whole file and verifies every checksum.
+    pub(super) fn verify(&self, throttle: &IoThrottle) -> Result<(), ScrubError> {
+        let tail = read_tail(&*self.file, &self.path, &self.info).map_err(OpenError::from)?;
+        throttle.pass(tail.len() as u64)?;
+        let (mut blocks, mut checksum) = (Blocks::new(self, 0..READ_AHEAD_BYTES_MAX as u64), 0);
+        while let Some(entries) = blocks.next().map_err(OpenError::from)? {
+            checksum = crc32c::crc32c_append(checksum, &blocks.buffer[entries.end..][..FIELD_BYTES]);
+            throttle.pass((entries.len() + 2 * FIELD_BYTES) as u64)?;
+        }
+        if checksum != self.info.blocks_checksum {
+            return Err(OpenError::from(FileError::corrupt(&self.path, "it has blocks of another run")).into());
+        }
+        Ok(())
+    }
+
+    /// Makes the next reads come from the disk, not from the operating system's cache.
+    pub(super) fn forget_cached(&self) {
+        self.file.forget_cached();
+    }
+
+    /// Returns the entries of a whole block.
+    fn check_block<'a>(&self, block: &'a [u8], offset: u64) -> Result<&'a [u8], FileError> {
+        let (content, checksum) = block.split_last_chunk().ok_or_else(|| self.corrupt_block(offset))?;
+        let entries = content.get(FIELD_BYTES..).filter(|_| u32::from_le_bytes(*checksum) == block_checksum(offset, content));
+        entries.ok_or_else(|| self.corrupt_block(offset))
+    }
+
+    fn corrupt_block(&self, offset: u64) -> FileError {
+        FileError::corrupt(&self.path, format!("the block at byte {offset} is not as it was written"))
+    }
+}
+
+/// Reads index and filter, and compares them and the file's length with the manifest.
+fn read_tail(file: &dyn DiskFile, path: &Path, info: &RunInfo) -> Result<Bytes, FileError> {
+    let length = file.len().map_err(|source| FileError::io(path, source))?;
+    if length != info.file_bytes() {
+        return Err(FileError::corrupt(path, format!("it has {length} bytes, not {}", info.file_bytes())));
+    }
+    let mut tail = vec![0; (length - info.blocks_bytes) as usize];
+    read_exact(file, path, &mut tail, info.blocks_bytes)?;
+    if crc32c::crc32c(&tail) != info.tail_checksum {
+        return Err(FileError::corrupt(path, format!("index and filter at byte {} fail their checksum", info.blocks_bytes)));
+    }
+    Ok(tail.into())
+}
+
+fn read_exact(file: &dyn DiskFile, path: &Path, out: &mut [u8], offset: u64) -> Result<(), FileError> {
+    file.read_exact_at(out, offset).map_err(|source| match source.kind() {
+        io::ErrorKind::UnexpectedEof => FileError::corrupt(path, "it is cut short"),
+        _ => FileError::io(path, source),
+    })
+}
+
+/// Reads the blocks of a run in order.
+struct Blocks<'a> {
+    run: &'a Run,
+    buffer: Vec<u8>,
+    /// The part of the file that `buffer` begins with.
+    buffered: Range<u64>,
+    /// The offset of the next block.
+    offset: u64,
+    read_ahead_bytes: usize,
+}
+
+impl<'a> Blocks<'a> {
+    /// `first_read` begins with a block.
+    fn new(run: &'a Run, first_read: Range<u64>) -> Blocks<'a> {
+        let Range { start, end } = first_read;
+        Blocks { run, buffer: Vec::new(), buffered: start..start, offset: start, read_ahead_bytes: (end - start) as usize }
+    }
+
+    /// Verifies the next block, and returns where in the buffer its entries are. `None` at the end of the run.
+    fn next(&mut self) -> Result<Option<Range<usize>>, FileError> {
+        if self.offset == self.run.info.blocks_bytes {
+            return Ok(None);
+        }
+        let start = self.fill(FIELD_BYTES)?;
+        let length = u32::from_le_bytes(*self.buffer[start..].first_chunk().expect("the buffer was filled")) as usize;
+        let block_bytes = length + 2 * FIELD_BYTES;
+        // The length is not verified yet, and must not decide on an allocation of any size.
+        if block_bytes > super::writer::BLOCK_BYTES_MAX {
+            return Err(self.run.corrupt_block(self.offset));
+        }
+        let start = self.fill(block_bytes)?;
+        self.run.check_block(&self.buffer[start..][..block_bytes], self.offset)?;
+        self.offset += block_bytes as u64;
+        Ok(Some(start + FIELD_BYTES..start + FIELD_BYTES + length))
+    }
+
+    /// Buffers `bytes` bytes from the next block's offset on, and returns where in the buffer they begin.
+    fn fill(&mut self, bytes: usize) -> Result<usize, FileError> {
+        if self.offset + bytes as u64 > self.buffered.end {
+            let left = self.run.info.blocks_bytes - self.offset;
+            if bytes as u64 > left {
+                return Err(self.run.corrupt_block(self.offset));
+            }
+            let length = left.min(bytes.max(self.read_ahead_bytes) as u64) as usize;
+            if self.buffer.len() < length {
+                self.buffer = vec![0; length];
+            }
+            read_exact(&*self.run.file, &self.run.path, &mut self.buffer[..length], self.offset)?;
+            self.buffered = self.offset..self.offset + length as u64;
+            self.read_ahead_bytes = (2 * length).min(READ_AHEAD_BYTES_MAX);
+        }
+        Ok((self.offset - self.buffered.start) as usize)
+    }
+}
+
+/// A position at an entry of a run.
+pub(super) struct RunCursor<'a> {
+    blocks: Blocks<'a>,
+    /// The entries of the current block that follow this one, in the buffer.
+    entries: Range<usize>,
+    key: Vec<u8>,
+    revision: Revision,
+    /// In the buffer. `None`: a tombstone.
+    value: Option<Range<usize>>,
+}
+
+impl RunCursor<'_> {
+    pub(super) fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// `None`: a tombstone.
+    pub(super) fn cell(&self) -> Option<(Revision, &[u8])> {
+        Some((self.revision, &self.blocks.buffer[self.value.clone()?]))
+    }
+
+    /// Moves to the next entry. `false`: there is none, and the cursor must not be used again.
+    pub(super) fn advance(&mut self) -> Result<bool, FileError> {
+        while self.entries.is_empty() {
+            let Some(entries) = self.blocks.next()? else { return Ok(false) };
+            self.entries = entries;
+        }
+        let mut rest = &self.blocks.buffer[self.entries.clone()];
+        let Some(entry) = Entry::decode(&mut rest).filter(|entry| entry.shared <= self.key.len()) else {
+            return Err(FileError::corrupt(&self.blocks.run.path, format!("the block before byte {} is malformed", self.blocks.offset)));
+        };
+        self.entries.start = self.entries.end - rest.len();
+        self.key.truncate(entry.shared);
+        self.key.extend_from_slice(entry.suffix);
+        self.revision = Revision(entry.number);
+        self.value = entry.value.map(|value| self.entries.start - value.len()..self.entries.start);
+        Ok(true)
+    }
+}

@@ -1,0 +1,123 @@
+//! [`View`]: the table at one moment, and [`Applying`], which makes the next moment.
+//!
+//! Always: a key is looked for in the active memtable, the frozen one, and the runs from the newest to the oldest. The first that knows it decides.
+
+use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use types::{Index, Revision};
+
+use super::filter::KeyHash;
+use super::merge::merge;
+use super::run::Run;
+use crate::table::memtable::Memtable;
+use crate::table::revision_cache::{Fact, RevisionCache};
+use crate::table::write_filter::WriteFilter;
+use crate::table::{Applied, ApplyError, Cell, Cells, ReadError, TableView, Visitor, is_empty_range};
+
+/// The places that hold the cells of one moment.
+#[derive(Clone)]
+pub(super) struct View {
+    pub(super) applied: Applied,
+    /// Counts applies. Later changes in the memtables are not seen.
+    pub(super) moment: u64,
+    /// Receives applies.
+    pub(super) active: Arc<Memtable>,
+    /// Is being flushed.
+    pub(super) frozen: Option<Arc<Memtable>>,
+    /// Newest first.
+    pub(super) runs: Arc<[Arc<Run>]>,
+    pub(super) write_filter: Arc<WriteFilter>,
+}
+
+impl TableView for View {
+    fn applied(&self) -> Result<Applied, ReadError> {
+        Ok(self.applied.clone())
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Cell>, ReadError> {
+        if let Some(cell) = self.active.get(key, self.moment).or_else(|| self.frozen.as_ref()?.get(key, self.moment)) {
+            return Ok(cell);
+        }
+        let hash = KeyHash::of(key);
+        for run in self.runs.iter() {
+            if let Some(cell) = run.get(key, hash)? {
+                return Ok(cell);
+            }
+        }
+        Ok(None)
+    }
+
+    fn index(&self) -> Result<Option<Index>, ReadError> {
+        Ok(self.applied.position.map(|position| position.index))
+    }
+
+    fn is_same_as_at(&self, key: &[u8], then: Index) -> bool {
+        self.applied.position.is_some_and(|position| self.write_filter.is_unwritten_since(key, then.min(position.index)))
+    }
+
+    fn visit(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ReadError> {
+        if is_empty_range(start, end) {
+            return Ok(());
+        }
+        let memtables = std::iter::once(&self.active).chain(&self.frozen).map(|memtable| memtable.cursor(start, end, self.moment));
+        merge(memtables, &self.runs, (start, end), |key, cell| match cell {
+            Some((revision, value)) => visit(key, revision, value),
+            None => ControlFlow::Continue(()),
+        })?;
+        Ok(())
+    }
+}
+
+/// Changes the active memtable, at a moment that no reader sees yet.
+pub(super) struct Applying<'a> {
+    pub(super) view: &'a View,
+    pub(super) known: &'a mut RevisionCache,
+}
+
+impl Applying<'_> {
+    /// What a key holds.
+    fn old(&mut self, key: &[u8]) -> Result<Option<Cell>, ReadError> {
+        match self.known.find(key) {
+            Some(Fact::Absent) => Ok(None),
+            Some(Fact::Cell(cell)) => Ok(Some(cell)),
+            Some(Fact::Large(_)) | None => self.view.get(key),
+        }
+    }
+}
+
+impl Cells for Applying<'_> {
+    fn revision(&mut self, key: &[u8]) -> Result<Revision, ApplyError> {
+        if let Some(fact) = self.known.find(key) {
+            return Ok(fact.revision());
+        }
+        let cell = self.view.get(key)?;
+        self.known.learn(key, cell.as_ref());
+        Ok(cell.map_or(Revision::ABSENT, |cell| cell.revision))
+    }
+
+    fn visit(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ReadError> {
+        self.view.visit(start, end, visit)
+    }
+
+    fn put(&mut self, key: &Bytes, cell: &Cell, old: &mut dyn FnMut(Revision, &[u8])) -> Result<(), ApplyError> {
+        if let Some(cell) = self.old(key)? {
+            old(cell.revision, &cell.value);
+        }
+        // A copy, because the value may be a small part of a large message.
+        let cell = Cell { revision: cell.revision, value: Bytes::copy_from_slice(&cell.value) };
+        self.known.change(key, Some(&cell));
+        self.view.active.put(key, self.view.moment, Some(cell));
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &Bytes, old: &mut dyn FnMut(Revision, &[u8])) -> Result<(), ApplyError> {
+        if let Some(cell) = self.old(key)? {
+            old(cell.revision, &cell.value);
+            self.known.change(key, None);
+            self.view.active.put(key, self.view.moment, None);
+        }
+        Ok(())
+    }
+}
