@@ -160,15 +160,18 @@ impl Barrier {
     /// Checks a seal for as long as this node runs. One that refuses is checked as seldom as one that works, and must not try a wrong PIN again.
     async fn watch_health(&self, seal: &dyn Seal) {
         let (kind, id) = (seal.kind(), seal.id());
-        // Somebody else may have unsealed this node while its seal was away.
-        let is_away = self.seal_health().iter().any(|known| known.id == id && known.may_recover);
-        let (mut was_healthy, mut pause) = if is_away { (false, HEALTH_RETRY_INTERVAL) } else { (true, HEALTH_CHECK_INTERVAL) };
+        let mut checked_at = tokio::time::Instant::now();
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(HEALTH_RETRY_INTERVAL).await;
+            // An unseal or a migration may have found it failing too.
+            let known = self.seal_health().into_iter().find(|known| known.id == id);
+            if !known.as_ref().is_some_and(|known| known.may_recover) && checked_at.elapsed() < HEALTH_CHECK_INTERVAL {
+                continue;
+            }
+            let was_healthy = known.is_none_or(|known| known.failing_since.is_none());
             let checked = self.check_seal(seal).await;
-            let is_healthy = checked.is_ok();
+            checked_at = tokio::time::Instant::now();
             self.keep_health(seal, checked.as_ref().err().map(UnsealError::is_temporary));
-            pause = if matches!(&checked, Err(error) if error.is_temporary()) { HEALTH_RETRY_INTERVAL } else { HEALTH_CHECK_INTERVAL };
             match checked {
                 Ok(()) if !was_healthy => tracing::info!(kind, id, "the seal answers again"),
                 Err(error) if was_healthy && error.is_temporary() => {
@@ -179,7 +182,6 @@ impl Barrier {
                 }
                 Ok(()) | Err(_) => {}
             }
-            was_healthy = is_healthy;
         }
     }
 }

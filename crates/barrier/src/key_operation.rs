@@ -738,7 +738,13 @@ impl Barrier {
         self.vouched(&state.records)?;
         let mut seals = state.records.seals.clone();
         for seal in wanted {
-            seals = self.with_seal(&seals, root, &**seal).await?;
+            let wrapped = self.with_seal(&seals, root, &**seal).await;
+            match &wrapped {
+                Ok(_) => self.keep_health(&**seal, None),
+                Err(KeyOperationError::Seal(error)) => self.keep_health(&**seal, Some(error.is_temporary())),
+                Err(_) => {}
+            }
+            seals = wrapped?;
         }
         for id in unwanted {
             seals = seals.without(&root.derive_keyring_key(), id);

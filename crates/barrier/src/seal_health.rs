@@ -1,6 +1,6 @@
 //! [`SealHealth`]: whether each of this node's seals has answered its last call.
 //!
-//! Always: only calls to unseal this node and the periodic checks count. A seal that was not called yet is not listed.
+//! Always: only calls to unseal this node, migrations and the periodic checks count. A seal that was not called yet is not listed.
 
 use std::sync::{Mutex, PoisonError};
 

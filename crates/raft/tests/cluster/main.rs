@@ -274,8 +274,8 @@ async fn a_learner_catches_up_by_snapshot_then_votes_and_is_removed() {
     }
 }
 
-/// A cluster of two in which leadership has changed so often, and one snapshot of it, as bytes.
-async fn snapshot_after(handovers: u64) -> (Vec<Raft>, Vec<u8>) {
+/// A cluster of two in which leadership has changed so often, one snapshot of it as bytes, and the snapshot's term.
+async fn snapshot_after(handovers: u64) -> (Vec<Raft>, Vec<u8>, u64) {
     let (switchboard, disk) = (Switchboard::default(), MemoryDisk::new());
     disk.create_dir_all(Path::new("/data")).unwrap();
     let nodes = vec![start_on(Arc::new(disk.clone()), &switchboard, 1, 10_000, FEATURE_LEVELS).await, start(&switchboard, 2, 10_000).await];
@@ -284,8 +284,7 @@ async fn snapshot_after(handovers: u64) -> (Vec<Raft>, Vec<u8>) {
     }
     for turn in 0..=handovers {
         nodes[0].propose(put("turn", &turn.to_string(), None)).await.unwrap();
-        let old = leader(&nodes).unwrap();
-        if turn < handovers {
+        if let Some(old) = leader(&nodes).filter(|_| turn < handovers) {
             nodes[old].transfer_leader(id(2 - old as u64)).await.unwrap();
             eventually("the other leads", || leader(&nodes).is_some_and(|leader| leader != old)).await;
         }
@@ -293,23 +292,26 @@ async fn snapshot_after(handovers: u64) -> (Vec<Raft>, Vec<u8>) {
     nodes[0].trigger_snapshot().await.unwrap();
     let snapshot = || disk.paths().into_iter().find(|path| path.extension().is_some_and(|extension| extension == "snapshot"));
     eventually("there is a snapshot", || snapshot().is_some()).await;
-    let content = disk.content(&snapshot().unwrap()).unwrap();
-    (nodes, content)
+    let path = snapshot().unwrap();
+    let term = storage::SnapshotReader::open(&disk, &path).unwrap().applied().position.unwrap().term;
+    (nodes, disk.content(&path).unwrap(), term.0)
 }
 
 /// Openraft ends at a snapshot that no leader can have made, and so would the node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_that_no_leader_made_is_refused_and_of_several_the_last_counts() {
     use peer::snapshot_chunk::Part;
-    let (nodes, own) = snapshot_after(0).await;
-    let (others, foreign) = snapshot_after(4).await;
-    for number in 0..30 {
+    let (nodes, own, own_term) = snapshot_after(0).await;
+    // Later than any term that the first cluster reaches: a busy machine has elections that nobody asked for.
+    let (others, foreign, foreign_term) = snapshot_after(own_term + 6).await;
+    let foreign_end = others[0].status().applied;
+    for number in 0..60 {
         nodes[0].propose(put("k", &number.to_string(), None)).await.unwrap();
     }
+    eventually("both have more entries than the other cluster", || nodes.iter().all(|node| node.status().applied > foreign_end)).await;
+    eventually("there is a leader", || leader(&nodes).is_some()).await;
     let leader = leader(&nodes).unwrap();
     let (term, follower) = (nodes[leader].status().term.0, &nodes[1 - leader]);
-    // A busy machine has more elections than handovers.
-    let foreign_term = others.iter().map(|node| node.status().term.0).max().unwrap();
     let header = |term: u64, file: &[u8]| {
         let vote = peer::Vote { term, node_id: id(leader as u64 + 1).to_string(), committed: true };
         Part::Header(peer::SnapshotHeader { vote: Some(vote), size_bytes: file.len() as u64 })
@@ -321,8 +323,8 @@ async fn a_snapshot_that_no_leader_made_is_refused_and_of_several_the_last_count
     };
     for (term, file, length, why) in [
         (term, &own, own.len() - 1, "Snapshot"),
-        (term - 1, &own, own.len(), "later term"),
-        (term.max(foreign_term) + 1, &foreign, foreign.len(), "contradicts"),
+        (own_term - 1, &own, own.len(), "later term"),
+        (term.max(foreign_term), &foreign, foreign.len(), "contradicts"),
     ] {
         let refused = sent(term, file, length).await.unwrap_err();
         assert!(refused.contains(why), "{why}: {refused}");
