@@ -98,15 +98,19 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
         if concerns_floor {
             report.floor = floor::measure(folder, report.floor)?;
         }
-        let mut row = Row { cell, figures: Vec::new() };
+        let (mut row, mut histograms) = (Row { cell, figures: Vec::new() }, String::new());
         for cluster in &clusters {
             processes.all_run()?;
             let figures = match cell.refusal(cluster.maker) {
                 Some(_) => None,
                 None => {
                     let work = work(args, cluster, cell).await?;
-                    let measured = load::measure(work).await;
-                    Some(Figures::from(measured.with_context(|| format!("{}: {}", cluster.maker.name(), cell.title()))?))
+                    let measured = load::measure(work).await.with_context(|| format!("{}: {}", cluster.maker.name(), cell.title()))?;
+                    if args.histogram {
+                        let resident_bytes = machine::resident_bytes(&cluster.processes()) / NODES as u64;
+                        histograms += &report::histogram(cluster.maker, &measured.latencies, resident_bytes);
+                    }
+                    Some(Figures::from(measured))
                 }
             };
             row.figures.push(figures);
@@ -114,7 +118,7 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
         if concerns_floor {
             report.floor = floor::measure(folder, report.floor)?;
         }
-        crate::print(&row.line(&report.servers))?;
+        crate::print(&(row.line(&report.servers) + &histograms))?;
         report.rows.push(row);
     }
     crate::print(&floor::told(&report))?;

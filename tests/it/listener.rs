@@ -368,3 +368,24 @@ async fn a_request_in_clear_at_a_tls_port_is_answered_in_words() {
     let answer = raw::request(cluster.nodes[0].api_port, "GET /v1/sys/health", &[], "");
     assert!(answer.status == 400 && answer.error().contains("https://"), "{answer:?}");
 }
+
+/// As `nc` does at the end of its input.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_stops_sending_after_its_request_gets_the_answer() {
+    use std::io::Write as _;
+    let cluster = Cluster::builder().nodes(1).open().await;
+    for (line, body, want) in
+        [("GET /v1/secret/data/a", "", 404), ("GET /v1/sys/mounts", "", 200), ("POST /v1/sys/tools/random", "{}", 200)]
+    {
+        let (token, length) = (&cluster.keys().root_token, body.len());
+        // A busy machine may take longer than the node waits.
+        eventually(line, TOLD_MAX, async || {
+            let mut stream = std::net::TcpStream::connect(("127.0.0.1", cluster.nodes[0].api_port)).unwrap();
+            let request = format!("{line} HTTP/1.1\r\nHost: x\r\nX-Vault-Token: {token}\r\nContent-Length: {length}\r\n\r\n{body}");
+            stream.write_all(request.as_bytes()).and_then(|()| stream.shutdown(std::net::Shutdown::Write)).unwrap();
+            let answer = raw::parse(&raw::read_answer(&mut stream));
+            if answer.status == want { Ok(()) } else { Err(format!("{answer:?}")) }
+        })
+        .await;
+    }
+}

@@ -253,6 +253,8 @@ async fn unseal_tells_when_the_seals_could_not_be_migrated() {
     let told = unseal(&cluster, last).expect_code(0);
     assert!(told.stderr.contains("the seals are not those of its configuration yet"), "{told:?}");
     assert!(!is_sealed(&cluster, 0).await, "the shares unseal it all the same");
+    let status = tests::raw::request(cluster.nodes[0].api_port, "GET /v1/sys/seal-status", &[], "").body;
+    assert!(status.contains(r#""healthy":false"#), "the seal that failed is not called healthy: {status}");
 
     cluster.reconfigure(&[0], &static_seal("a", &key_file(keys.path(), "a.key", 0xA1)));
     cluster.nodes[0].kill();

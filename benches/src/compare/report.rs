@@ -5,6 +5,7 @@
 
 use std::fmt::Write as _;
 
+use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::cells::Cell;
@@ -172,6 +173,24 @@ impl Row {
     }
 }
 
+/// How many of a server's answers took how long. `latencies` are in nanoseconds; `resident_bytes` is a node's memory afterwards.
+pub(super) fn histogram(maker: Maker, latencies: &Histogram<u64>, resident_bytes: u64) -> String {
+    const LIMITS_MS: [u64; 11] = [1, 2, 5, 10, 15, 20, 30, 50, 100, 1_000, 60_000];
+    let (name, longest, total) = (maker.name(), milliseconds(latencies.max() as f64 / 1e9), latencies.len());
+    let mut text =
+        format!("           {name}: {total} answers, the slowest in {longest} ms; a node then has {} MiB\n", resident_bytes >> 20);
+    let mut counted = 0;
+    for limit in LIMITS_MS {
+        let up_to = latencies.count_between(0, limit * 1_000_000);
+        if up_to > counted {
+            let share = 100.0 * up_to as f64 / total as f64;
+            writeln!(text, "           up to {limit:>5} ms {:>10} {share:>9.3} %", up_to - counted).expect(WRITES);
+        }
+        counted = up_to;
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -194,6 +213,16 @@ mod tests {
 
     fn server(maker: Maker) -> Server {
         Server { maker, version: "v1".to_owned(), idle_processors: 0.01, resident_bytes: 1 << 20, disk_bytes: 1 << 20 }
+    }
+
+    #[test]
+    fn a_histogram_shows_the_ranges_that_have_answers() {
+        let mut latencies = crate::load::histogram();
+        [500_000, 700_000, 900_000, 40_000_000].into_iter().for_each(|nanoseconds| latencies.saturating_record(nanoseconds));
+        let text = histogram(Maker::Conclave, &latencies, 3 << 20);
+        let lines: Vec<String> = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+        assert_eq!(lines[0], "Conclave: 4 answers, the slowest in 40.0 ms; a node then has 3 MiB");
+        assert_eq!(lines[1..], ["up to 1 ms 3 75.000 %", "up to 50 ms 1 100.000 %"]);
     }
 
     #[test]

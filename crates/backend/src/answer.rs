@@ -17,7 +17,11 @@ pub type Json = SecretBytes;
 
 /// Text of JSON, from a value that serialises. Exact size, wiped when dropped.
 pub fn json(value: &impl serde::Serialize) -> Json {
-    SecretBytes::from(serde_json::to_vec(value).expect("maps with text keys and no failing serializer"))
+    /// Most answers fit, so the buffer does not grow.
+    const USUAL_BYTES: usize = 1024;
+    let mut text = Vec::with_capacity(USUAL_BYTES);
+    serde_json::to_writer(&mut text, value).expect("maps with text keys and no failing serializer");
+    SecretBytes::from(text)
 }
 
 /// An answer. Confidential: no `Debug`.

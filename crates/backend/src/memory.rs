@@ -1,12 +1,12 @@
 //! What backends keep in memory between requests, beside their records.
 
 use std::any::{Any, TypeId};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// One value of each type, made when it is first asked for. It belongs to the service, and so it ends when the node is sealed.
 #[derive(Default)]
-pub struct Memory(Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>);
+pub struct Memory(Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 
 impl Memory {
     /// The value of a type.

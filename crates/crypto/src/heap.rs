@@ -27,22 +27,21 @@ use mimalloc::MiMalloc as Below;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct WipingAllocator;
 
+// The methods are not `#[inline]`: a debug build would compile them in the binary's crate, without the optimiser.
+//
 // SAFETY: every block comes from `Below` and goes back to it with the layout it was asked for; in between this type only writes to bytes of a
 // block that its owner has given up. `Below` keeps the rest of the contract: it does not unwind, and neither do the calls here.
 unsafe impl GlobalAlloc for WipingAllocator {
-    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller keeps `alloc`'s contract, which is `Below`'s.
         unsafe { Below.alloc(layout) }
     }
 
-    #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: as in `alloc`. Fresh pages are zero already, which only `Below` knows.
         unsafe { Below.alloc_zeroed(layout) }
     }
 
-    #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller gives up `layout.size()` bytes at `block`, so they may be written, and nobody else looks at them.
         unsafe { wipe(block, layout.size()) };
@@ -50,7 +49,6 @@ unsafe impl GlobalAlloc for WipingAllocator {
         unsafe { Below.dealloc(block, layout) }
     }
 
-    #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         // SAFETY: the caller vouches that `new_size`, rounded up to the alignment, fits an `isize`, and is not zero.
         let new_layout = unsafe { Layout::from_size_align_unchecked(new_size, layout.align()) };

@@ -58,18 +58,18 @@ pub fn wipe_resting_stack() {
 /// let (a, b) = (crypto::SecretBytes::from(vec![0]), crypto::SecretBytes::from(vec![0]));
 /// let same = a == b;
 /// ```
-pub struct SecretBytes(Zeroizing<Box<[u8]>>);
+pub struct SecretBytes(Box<[u8]>);
 
 impl SecretBytes {
     /// Makes `len` zero bytes and lets `write` fill them in place.
     pub fn with_len(len: usize, write: impl FnOnce(&mut [u8])) -> SecretBytes {
-        let mut bytes = Zeroizing::new(vec![0; len].into_boxed_slice());
-        write(&mut bytes);
-        SecretBytes(bytes)
+        let mut bytes = SecretBytes(vec![0; len].into_boxed_slice());
+        write(&mut bytes.0);
+        bytes
     }
 
-    pub(crate) fn from_boxed(bytes: Zeroizing<Box<[u8]>>) -> SecretBytes {
-        SecretBytes(bytes)
+    pub(crate) fn from_boxed(mut bytes: Zeroizing<Box<[u8]>>) -> SecretBytes {
+        SecretBytes(std::mem::take(&mut *bytes))
     }
 
     /// Lends the bytes; each caller says why in an `// EXPOSE:` line.
@@ -93,11 +93,26 @@ impl From<Vec<u8>> for SecretBytes {
     /// it grew are out of reach: give a `Vec` its final capacity at once.)
     fn from(bytes: Vec<u8>) -> SecretBytes {
         if bytes.capacity() == bytes.len() {
-            return SecretBytes(Zeroizing::new(bytes.into_boxed_slice()));
+            return SecretBytes(bytes.into_boxed_slice());
         }
-        let bytes = Zeroizing::new(bytes);
-        SecretBytes::with_len(bytes.len(), |exact| exact.copy_from_slice(&bytes))
+        let exact = SecretBytes(bytes.as_slice().into());
+        let mut bytes = bytes;
+        bytes.resize(bytes.capacity(), 0);
+        wipe(&mut bytes);
+        exact
     }
+}
+
+impl Drop for SecretBytes {
+    fn drop(&mut self) {
+        wipe(&mut self.0);
+    }
+}
+
+/// Overwrites `bytes` with zeros, in a way that the optimiser must keep. `Zeroize` writes them one by one, which takes thirty times as long.
+fn wipe(bytes: &mut [u8]) {
+    bytes.fill(0);
+    zeroize::optimization_barrier(bytes);
 }
 
 macro_rules! key {

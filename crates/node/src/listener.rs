@@ -27,6 +27,8 @@ use axum::extract::{Extension, Request, State};
 use axum::handler::Handler;
 use axum::response::Response;
 use backend::ClientCertificates;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use hyper::service::Service as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -35,6 +37,7 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
@@ -71,6 +74,8 @@ const HEADER_BUFFER_BYTES_MAX: usize = 64 * 1024;
 const LINGER: Duration = Duration::from_millis(300);
 /// How long a client may leave an answer unread.
 const UNREAD_MAX: Duration = Duration::from_secs(60);
+/// How long a request goes on after its client has stopped sending. Clients like `nc` do that at once, and still wait for the answer.
+const HALF_CLOSED_MAX: Duration = Duration::from_millis(250);
 /// How often a connection with a request is left some more time to end.
 const CLOSES_MAX: usize = 20;
 /// How long a connection may take to end once it is told to.
@@ -193,7 +198,7 @@ pub(crate) fn serve<H: Health>(
             let cut_off = cut_off.clone();
             connections.spawn(async move {
                 tokio::select! {
-                    () = cut_off.cancelled() => {}
+                    () = only_when_woken(cut_off.cancelled()) => {}
                     () = connection => {}
                 }
             });
@@ -273,7 +278,7 @@ impl Dispatcher {
     }
 
     /// Answers a request. What is certainly for the HTTP API, which is most, goes straight there.
-    async fn answer(self: Arc<Self>, caller: Arc<Caller>, request: Request) -> Response {
+    async fn answer(&self, caller: Arc<Caller>, request: Request) -> Response {
         let caller = match self.origin.of_request(caller.remote, request.headers()) {
             Ok(None) => caller,
             Ok(Some(client)) => passed_on(&caller, client),
@@ -334,10 +339,11 @@ async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             Some((unread, _)) => Body::new(unread.lend(body)),
             None => Body::new(body),
         });
-        let answer = Arc::clone(&dispatcher).answer(Arc::clone(&caller), request);
+        let (dispatcher, caller) = (Arc::clone(&dispatcher), Arc::clone(&caller));
         let request_of = counted.begin();
         async move {
-            let mut response = answer.await;
+            // Called in here: a future that is moved into another takes its room twice, and is copied with it.
+            let mut response = dispatcher.answer(caller, request).await;
             if let Some((unread, is_asked_for)) = unread
                 && (if is_asked_for { !unread.is_read() } else { !unread.finish().await })
             {
@@ -371,7 +377,7 @@ async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     let served = tokio::select! {
         biased;
         served = connection.as_mut() => Some(served),
-        () = async { tokio::select! { () = told => {}, () = activity.idle() => {} } } => {
+        () = only_when_woken(async { tokio::select! { () = told => {}, () = activity.idle() => {} } }) => {
             connection.as_mut().graceful_shutdown();
             let mut times = 0;
             loop {
@@ -398,6 +404,11 @@ async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     }
 }
 
+/// Waits for `future`, but polls it only when it has asked for that. For what waits beside a connection, which is polled several times for each request.
+async fn only_when_woken(future: impl Future<Output = ()>) {
+    FuturesUnordered::from_iter([future]).next().await;
+}
+
 /// How an HTTP/2 connection begins (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -408,7 +419,11 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 struct Watched<S> {
     stream: S,
     /// When headers must be there; `None` while none are being waited for.
-    deadline: Option<Pin<Box<tokio::time::Sleep>>>,
+    deadline: Option<Instant>,
+    /// Wakes the connection at the deadline. Set only when headers do not come at once.
+    timer: Option<Pin<Box<tokio::time::Sleep>>>,
+    /// When a request is dropped whose client has stopped sending.
+    half_closed: Option<Pin<Box<tokio::time::Sleep>>>,
     within: Duration,
     /// When the client must have read some of what is sent; `None` while it does.
     unread: Option<Pin<Box<tokio::time::Sleep>>>,
@@ -426,8 +441,8 @@ enum Protocol {
 
 impl<S> Watched<S> {
     fn new(stream: S, within: Duration, activity: Activity) -> Watched<S> {
-        let deadline = Some(Box::pin(tokio::time::sleep(within)));
-        Watched { stream, deadline, within, unread: None, protocol: Protocol::Unclear(0), activity }
+        let deadline = Some(Instant::now() + within);
+        Watched { stream, deadline, timer: None, half_closed: None, within, unread: None, protocol: Protocol::Unclear(0), activity }
     }
 
     /// Ends a write that has waited for too long.
@@ -459,7 +474,7 @@ impl<S> Watched<S> {
                 }
             }
             Protocol::Http1 if self.deadline.is_none() && !self.activity.is_busy() => {
-                self.deadline = Some(Box::pin(tokio::time::sleep(self.within)));
+                self.deadline = Some(Instant::now() + self.within);
             }
             Protocol::Http1 | Protocol::Http2 => {}
         }
@@ -471,7 +486,16 @@ impl<S> Watched<S> {
         if matches!(self.protocol, Protocol::Http1) && self.activity.take_began() {
             self.deadline = None;
         }
-        self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(context).is_ready())
+        self.timer.take_if(|timer| Some(timer.deadline()) != self.deadline);
+        let Some(deadline) = self.deadline else { return false };
+        self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline))).as_mut().poll(context).is_ready()
+    }
+
+    /// Whether the end of the client's bytes must be kept from hyper for now. It would drop the request that is running.
+    fn delays_end(&mut self, context: &mut Context<'_>) -> bool {
+        matches!(self.protocol, Protocol::Http1)
+            && self.activity.is_busy()
+            && self.half_closed.get_or_insert_with(|| Box::pin(tokio::time::sleep(HALF_CLOSED_MAX))).as_mut().poll(context).is_pending()
     }
 }
 
@@ -484,6 +508,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
             Poll::Pending if this.is_late(context) => {
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "no request came")));
             }
+            Poll::Ready(Ok(())) if buffer.filled().len() == before && this.delays_end(context) => return Poll::Pending,
             Poll::Ready(Ok(())) => {
                 // A byte at a time must not win more of it.
                 if this.is_late(context) {

@@ -150,12 +150,14 @@ impl Service {
     /// Handles a request. When the call is dropped half-way, a write may still take effect.
     pub async fn handle(&self, request: Request) -> Response {
         let began = Instant::now();
+        crate::stage(1).await;
         let (mut warnings, mut learned) = (Vec::new(), Learned::default());
         let (id, verb) = (request.id, request.verb);
         let outcome = self.try_handle(request, Control::Wait, &mut warnings, &mut learned).await;
         let mount_type = learned.mount.as_ref().map_or("none", |mount| mount.kind.as_str());
         let is_login = learned.is_open && registry::is_known(mount_type, Class::Auth);
         self.node.count(Counted { mount_type, verb, is_login, result: Verdict::of(outcome.as_ref().err()), took: began.elapsed() });
+        crate::stage(2).await;
         Response { id, outcome, warnings, age: learned.age, quota: learned.quota }
     }
 
@@ -237,6 +239,7 @@ impl Service {
         learned.mount = place.route.as_ref().map(|route| Arc::clone(&route.mount));
         learned.is_open = place.is_open(request);
         self.check_quotas(&records, request, caller.as_deref(), &place, &audit, learned).await?;
+        crate::stage(8).await;
         let mut permitted = self.permit(request, caller.as_ref(), &place, &records);
         if caller.is_none() && request.token.is_some() && permitted.is_err() && place.takes_a_wrapped_answer() {
             permitted = Err(Error::Invalid(wrapping::INVALID.into()));
@@ -267,7 +270,10 @@ impl Service {
             (Err(refusal), _) | (_, Err(refusal)) => Err(refusal),
             (Ok((permitted, parts)), Ok(caller)) => {
                 let work = Work { request, caller, place: &place, permitted, parts, audit: &audit };
-                self.dispatch(work, records, warnings).await
+                crate::stage(32).await;
+                let r = self.dispatch(work, records, warnings).await;
+                crate::stage(64).await;
+                r
             }
         };
         // The devices that have the request's record get the answer's too, also when this very request disabled one.

@@ -27,6 +27,10 @@ fn without_breaks(text: &str) -> Cow<'_, str> {
 
 /// Decodes base64. An error says where it is wrong, and nothing of the content.
 pub(crate) fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
+    if text.is_empty() {
+        // As most contexts and associated data are.
+        return Ok(Zeroizing::default());
+    }
     let decoded = DECODER.decode(&*without_breaks(text)).map(Zeroizing::new);
     decoded.map_err(|error| {
         let at = match error {

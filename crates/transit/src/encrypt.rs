@@ -246,12 +246,15 @@ fn have_context<'a>(mut contexts: impl Iterator<Item = &'a Option<Zeroizing<Stri
     Ok(first)
 }
 
+impl Plaintext {
+    fn decode(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
+        decode(self.plaintext.as_ref().ok_or_else(|| Error::Invalid("missing plaintext to encrypt".into()))?)
+    }
+}
+
 impl Encrypt {
-    /// The key, which is created if there is none.
-    fn key(&self, context: &Context<'_>, has_context: bool, plan: &mut Plan) -> Result<(Key, Vec<Job>), Error> {
-        if let Some(key) = Key::find(context, &self.name)? {
-            return Ok((key, Vec::new()));
-        }
+    /// Plans the key, which does not exist yet.
+    fn create_key(&self, context: &Context<'_>, has_context: bool, plan: &mut Plan) -> Result<(Key, Vec<Job>), Error> {
         if crate::settings::is_upsert_disabled(context)? {
             return invalid(NOT_FOUND);
         }
@@ -285,24 +288,21 @@ impl Operation for Encrypt {
         let status = PartialStatus::asked(self.partial_failure_response_code)?;
         let inputs = Inputs::new(&self.input, self.batch_input.as_ref())?;
         let has_context = have_context(inputs.iter().map(|input| &input.context))?;
-        // Before a key is created for what cannot be encrypted.
-        if let Inputs::Single(input) = &inputs {
-            decode(input.plaintext.as_ref().ok_or_else(|| Error::Invalid("missing plaintext to encrypt".into()))?)?;
-        }
         let mut plan = Plan::new();
-        let (key, jobs) = self.key(context, has_context, &mut plan)?;
+        let (key, jobs) = match Key::find(context, &self.name)? {
+            Some(key) => (key, Vec::new()),
+            None => {
+                // No key is generated for what cannot be encrypted.
+                if let Inputs::Single(input) = &inputs {
+                    input.decode()?;
+                }
+                self.create_key(context, has_context, &mut plan)?
+            }
+        };
         let (key, used) = (&key, Used::default());
         let note = &used;
-        let answer = inputs
-            .answer(
-                status,
-                || None,
-                |input| async move {
-                    let plaintext = input.plaintext.as_ref().ok_or_else(|| Error::Invalid("missing plaintext to encrypt".into()))?;
-                    encrypt(context, key, input, &decode(plaintext)?, note).await
-                },
-            )
-            .await?;
+        let answer =
+            inputs.answer(status, || None, |input| async move { encrypt(context, key, input, &input.decode()?, note).await }).await?;
         used.finish(context, key, Outcome { jobs, ..Outcome::written(plan, answer) })
     }
 }

@@ -50,11 +50,11 @@ pub(crate) struct FoundVersion {
 }
 
 pub(crate) fn key_record(name: &str) -> Name {
-    Name::new("keys").join(name)
+    Name::of(["keys", name])
 }
 
 pub(crate) fn version_record(name: &str, number: u32) -> Name {
-    Name::new("versions").join(name).join(&number.to_string())
+    Name::of(["versions", name, &number.to_string()])
 }
 
 /// Names of keys are those of Vault, so that every client can use each key that it finds in a list.

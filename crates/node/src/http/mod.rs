@@ -57,7 +57,7 @@ pub(crate) struct Limits {
 /// How long a snapshot may take to arrive and to be put in place. One that stops arriving ends long before.
 const TRANSFER_DURATION_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 /// The namespace that a request is for; the answer repeats it.
-const NAMESPACE_HEADER: &str = "x-vault-namespace";
+static NAMESPACE_HEADER: http::HeaderName = http::HeaderName::from_static("x-vault-namespace");
 /// Of a method's name an audit record shows so much.
 const METHOD_BYTES_MAX: usize = 16;
 /// The largest body of a route that is served without a token.
@@ -115,12 +115,13 @@ pub(crate) struct Caller {
 pub(crate) async fn handle(app: &AppState, id: RequestId, caller: &Caller, request: Request) -> Response {
     let is_head = request.method() == http::Method::HEAD;
     let is_http1 = request.version() <= http::Version::HTTP_11;
-    let namespace = request.headers().get(NAMESPACE_HEADER).cloned();
+    let namespace = request.headers().get(&NAMESPACE_HEADER).cloned();
     let is_page = is_page(request.uri().path());
     let path = read::path(request.uri());
     let takes_long = path.as_ref().is_ok_and(service::takes_long);
     let duration_max = if takes_long { app.limits.duration_max.max(TRANSFER_DURATION_MAX) } else { app.limits.duration_max };
-    let answered = async {
+    // Pinned here, so that the time limit does not copy it.
+    let answered = std::pin::pin!(async {
         if let Some(path) = login_page::path(request.uri()) {
             // Boxed: only few requests need it.
             return Box::pin(login_page::handle(app, id, caller, &path, request)).await;
@@ -129,7 +130,7 @@ pub(crate) async fn handle(app: &AppState, id: RequestId, caller: &Caller, reque
             Some(target) => ui::handle(&*app.rng, target, &request),
             None => shared(app, id, caller, path, request).await,
         }
-    };
+    });
     let handled = tokio::time::timeout(duration_max, answered).await;
     let mut response = match handled {
         Ok(Ok(response)) => response,
@@ -142,7 +143,7 @@ pub(crate) async fn handle(app: &AppState, id: RequestId, caller: &Caller, reque
     render::name(&mut response, id);
     if let Some(namespace) = namespace {
         // As it came: clients compare it.
-        response.headers_mut().insert(NAMESPACE_HEADER, namespace);
+        response.headers_mut().insert(&NAMESPACE_HEADER, namespace);
     }
     if is_http1 && response.status() != http::StatusCode::SWITCHING_PROTOCOLS && (caller.ending.is_asked() || app.stopping.is_cancelled()) {
         // So that the client sends no further request on a connection that is about to close. (HTTP/2 has a frame for that.)
@@ -177,8 +178,8 @@ async fn shared(
     request: Request,
 ) -> Result<Response, Failure> {
     // Pages of this node need nobody's permission, nor do answers of OpenID providers.
-    let is_own = ui::is_same_origin(request.headers()) || ui::is_callback(request.uri());
-    let Some(origin) = request.headers().get(http::header::ORIGIN).filter(|_| !is_own).cloned() else {
+    let is_own = |request: &Request| ui::is_same_origin(request.headers()) || ui::is_callback(request.uri());
+    let Some(origin) = request.headers().get(http::header::ORIGIN).filter(|_| !is_own(&request)).cloned() else {
         return route(app, id, caller, path, request).await;
     };
     let cors = match app.serving.service() {
@@ -204,6 +205,7 @@ async fn shared(
 
 async fn route(app: &AppState, id: RequestId, caller: &Caller, path: Result<Path, Failure>, request: Request) -> Result<Response, Failure> {
     let (head, body) = request.into_parts();
+    service::stage(4).await;
     if let Ok(path) = &path
         && let Some(route) = system::find(path)
     {
@@ -313,8 +315,9 @@ async fn read_request(app: &AppState, head: &Parts, body: Body, path: Path) -> R
     let (verb, query) = read::verb(head)?;
     let reading = read::reading(&head.headers, verb, app.limits.stale_max)?;
     let token = read::token(&head.headers)?;
+    let may_be_large = hyper::body::Body::size_hint(&body).upper().is_none_or(|bytes| bytes > crate::room::FREE_BYTES as u64);
     let gate = || -> Gate {
-        match &token {
+        match token.as_ref().filter(|_| may_be_large) {
             Some(token) => app.knows(token),
             // A login's body is small.
             None => Box::pin(async { false }),

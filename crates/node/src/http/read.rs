@@ -10,14 +10,14 @@ use crypto::{SecretBytes, Zeroizing};
 use futures::TryStreamExt;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::Parts;
-use http::{HeaderMap, Method, Uri};
+use http::{HeaderMap, HeaderName, Method, Uri};
 use service::Reading;
 use types::Path;
 use types::capability::Verb;
 use types::json;
 
 use super::ui::KEY_HEADER;
-use super::{Failure, Limits, form};
+use super::{Failure, Limits, NAMESPACE_HEADER, form};
 use crate::room::{BodyError, Framing, Gate, Held};
 
 /// Under which every path of the API lies.
@@ -28,7 +28,13 @@ const TOKEN_BYTES_MAX: usize = 8 * 1024;
 const QUERY_PARAMETERS_MAX: usize = 64;
 /// Of a parameter's name an error shows so much.
 const SHOWN_NAME_CHARS_MAX: usize = 64;
-const TOKEN_HEADER: &str = "x-vault-token";
+// Names that are looked up in every request. A text would be checked and converted each time.
+static TOKEN_HEADER: HeaderName = HeaderName::from_static("x-vault-token");
+static INLINE_AUTH_HEADER: HeaderName = HeaderName::from_static("x-vault-inline-auth-path");
+static WRAP_TTL_HEADER: HeaderName = HeaderName::from_static("x-vault-wrap-ttl");
+static WRAP_FORMAT_HEADER: HeaderName = HeaderName::from_static("x-vault-wrap-format");
+static CONSISTENCY_HEADER: HeaderName = HeaderName::from_static("x-conclave-read-consistency");
+static STALENESS_HEADER: HeaderName = HeaderName::from_static("x-conclave-max-staleness");
 /// Second factors: codes, which no record may show.
 const MFA_HEADER: &str = "x-vault-mfa";
 const BEARER: &[u8] = b"Bearer ";
@@ -85,7 +91,7 @@ pub(super) fn query(text: &str) -> Result<Vec<(String, String)>, Failure> {
 /// The token of the request. Two that differ are refused: who relies on which is not for us to guess. So is a login in headers, which would else
 /// be taken for nobody.
 pub(crate) fn token(headers: &HeaderMap) -> Result<Option<SecretBytes>, Failure> {
-    if headers.contains_key("x-vault-inline-auth-path") {
+    if headers.contains_key(&INLINE_AUTH_HEADER) {
         let text = "X-Vault-Inline-Auth-Path is not available: log in at that path first, and send the token that it gives";
         return Err(Failure::Header(text.into()));
     }
@@ -104,7 +110,7 @@ pub(crate) fn token(headers: &HeaderMap) -> Result<Option<SecretBytes>, Failure>
 
 fn given_tokens(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     let bearer = |value: &'_ http::HeaderValue| value.as_bytes().starts_with(BEARER);
-    let plain = headers.get_all(TOKEN_HEADER).iter().map(http::HeaderValue::as_bytes);
+    let plain = headers.get_all(&TOKEN_HEADER).iter().map(http::HeaderValue::as_bytes);
     let authorization =
         headers.get_all(AUTHORIZATION).iter().filter(move |value| bearer(value)).map(|value| &value.as_bytes()[BEARER.len()..]);
     // An empty one is none: clients without a token of their own send it beside another.
@@ -128,7 +134,7 @@ pub(crate) fn all_tokens(headers: &HeaderMap) -> Vec<SecretBytes> {
 }
 
 /// The one value of a header. Two that differ are refused: a proxy may have gone by the other one.
-fn single<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'a http::HeaderValue>, Failure> {
+fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a http::HeaderValue>, Failure> {
     let mut values = headers.get_all(name).iter();
     let first = values.next();
     match values.any(|value| Some(value) != first) {
@@ -140,7 +146,7 @@ fn single<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'a h
 /// The namespace that the caller names; the root when it names none.
 pub(crate) fn namespace(headers: &HeaderMap) -> Result<Path, Failure> {
     let bad = |error: &dyn fmt::Display| Failure::Header(format!("X-Vault-Namespace is no path: {error}"));
-    let Some(value) = single(headers, "x-vault-namespace")? else { return Ok(Path::root()) };
+    let Some(value) = single(headers, &NAMESPACE_HEADER)? else { return Ok(Path::root()) };
     let text = value.to_str().map_err(|error| bad(&error))?.trim_matches('/');
     // As Vault's clients name it.
     if text == "root" { Ok(Path::root()) } else { Path::parse(text).map_err(|error| bad(&error)) }
@@ -151,8 +157,9 @@ pub(crate) struct ShownHeaders(pub(crate) HeaderMap);
 
 impl service::HeaderList for ShownHeaders {
     fn list(&self) -> Vec<(String, String)> {
-        let has_credentials =
-            |name: &str| matches!(name, TOKEN_HEADER | MFA_HEADER | KEY_HEADER | "authorization" | "cookie" | "proxy-authorization");
+        let has_credentials = |name: &str| {
+            TOKEN_HEADER == name || matches!(name, MFA_HEADER | KEY_HEADER | "authorization" | "cookie" | "proxy-authorization")
+        };
         let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
         self.0
             .iter()
@@ -177,12 +184,12 @@ impl service::HeaderList for ShownHeaders {
 
 /// For how long the answer is to be wrapped: seconds, or a duration. The wrapping token is an ordinary one; who wants it as a JWT is refused.
 pub(super) fn wrap_ttl(headers: &HeaderMap) -> Result<Option<Duration>, Failure> {
-    if headers.get("x-vault-wrap-format").is_some_and(|value| !value.is_empty()) {
+    if headers.get(&WRAP_FORMAT_HEADER).is_some_and(|value| !value.is_empty()) {
         let text = "X-Vault-Wrap-Format is not available: a wrapping token is an ordinary token, and no JWT (leave the header out)";
         return Err(Failure::Header(text.into()));
     }
     let bad = || Failure::Header("X-Vault-Wrap-TTL must be seconds or a duration, for example 300 or 5m".into());
-    let Some(value) = single(headers, "x-vault-wrap-ttl")? else { return Ok(None) };
+    let Some(value) = single(headers, &WRAP_TTL_HEADER)? else { return Ok(None) };
     let ttl = match value.to_str().map_err(|_| bad())? {
         "" => Duration::ZERO,
         text => types::duration::parse(text).map_err(|_| bad())?,
@@ -193,17 +200,17 @@ pub(super) fn wrap_ttl(headers: &HeaderMap) -> Result<Option<Duration>, Failure>
 /// How fresh the state must be that the request is answered from: `X-Conclave-Read-Consistency`, `X-Conclave-Max-Staleness`. At most
 /// `stale_max` of staleness is given.
 pub(crate) fn reading(headers: &HeaderMap, verb: Verb, stale_max: Duration) -> Result<Reading, Failure> {
-    let text = |name| match single(headers, name)? {
+    let text = |name: &HeaderName| match single(headers, name)? {
         None => Ok(None),
         Some(value) => value.to_str().map(Some).map_err(|_| Failure::Header(format!("{name} is no text"))),
     };
-    let consistency = text("x-conclave-read-consistency")?;
+    let consistency = text(&CONSISTENCY_HEADER)?;
     let reading = match consistency {
         None | Some("" | "lease") => Reading::Configured,
         Some("quorum") => Reading::Quorum,
         Some(_) => return Err(Failure::Header("X-Conclave-Read-Consistency must be lease or quorum".into())),
     };
-    let Some(staleness) = text("x-conclave-max-staleness")?.filter(|text| !text.is_empty()) else { return Ok(reading) };
+    let Some(staleness) = text(&STALENESS_HEADER)?.filter(|text| !text.is_empty()) else { return Ok(reading) };
     let staleness = types::duration::parse(staleness)
         .map_err(|_| Failure::Header("X-Conclave-Max-Staleness must be a duration, for example 500ms".into()))?;
     if staleness.is_zero() {

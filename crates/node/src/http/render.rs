@@ -14,10 +14,14 @@ use types::Path;
 
 use super::error::{Failure, status_of_error, status_of_failure};
 
+/// A request's id as text.
+const ID_BYTES: usize = 36;
+
 /// Which request this answers, for who asks about it.
 pub(super) fn name(response: &mut Response, id: types::RequestId) {
-    if let Ok(value) = HeaderValue::from_str(&id.to_string()) {
-        response.headers_mut().insert("x-conclave-request-id", value);
+    static REQUEST_ID: HeaderName = HeaderName::from_static("x-conclave-request-id");
+    if let Ok(value) = HeaderValue::from_str(id.0.hyphenated().encode_lower(&mut [0; ID_BYTES])) {
+        response.headers_mut().insert(&REQUEST_ID, value);
     }
 }
 
@@ -109,9 +113,12 @@ fn bytes_response(status: StatusCode, bytes: Vec<u8>, content_type: &str) -> Res
     let mut response = Response::new(if is_empty { Body::empty() } else { Body::from(bytes) });
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
     if !is_empty {
-        let content_type = HeaderValue::from_str(content_type).unwrap_or(HeaderValue::from_static("application/octet-stream"));
+        let content_type = match content_type {
+            JSON => const { HeaderValue::from_static(JSON) },
+            other => HeaderValue::from_str(other).unwrap_or(HeaderValue::from_static("application/octet-stream")),
+        };
         headers.insert(CONTENT_TYPE, content_type);
     }
     response
@@ -156,7 +163,8 @@ fn limits(response: &mut Response, quota: Option<service::RequestQuota>) {
 }
 
 fn answer(response: service::Response, is_top_level: bool) -> Response {
-    let id = response.id.to_string();
+    let mut id = [0; ID_BYTES];
+    let id = &*response.id.0.hyphenated().encode_lower(&mut id);
     let response = match response.outcome {
         Ok(Answer::Stream(download)) => return stream(download),
         _ => response,
@@ -245,9 +253,9 @@ struct Parts<'a> {
 }
 
 /// The envelope, with every part as it is: engines answer in JSON. One allocation of the final size.
-fn envelope(status: StatusCode, request_id: String, parts: Parts<'_>, warnings: Option<Vec<String>>, is_top_level: bool) -> Response {
+fn envelope(status: StatusCode, request_id: &str, parts: Parts<'_>, warnings: Option<Vec<String>>, is_top_level: bool) -> Response {
     debug_assert!([parts.data, parts.auth, parts.wrap_info].iter().flatten().all(|part| serde_json::from_slice::<&RawValue>(part).is_ok()));
-    let Some(bytes) = envelope_bytes(&request_id, &parts, warnings.as_deref(), is_top_level) else { return failure(&Failure::Internal) };
+    let Some(bytes) = envelope_bytes(request_id, &parts, warnings.as_deref(), is_top_level) else { return failure(&Failure::Internal) };
     bytes_response(status, bytes, JSON)
 }
 

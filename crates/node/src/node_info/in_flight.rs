@@ -4,10 +4,10 @@
 //! part is shown, and a second one below `sys/` and `auth/`: names of secrets, tokens and lease ids come after those. The list shares the
 //! buffer that the path came in, which is the request's as long.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use foldhash::HashMap;
 use http::{Method, Uri};
 use serde_json::{Map, Value, json};
 use types::{RequestId, Timestamp};

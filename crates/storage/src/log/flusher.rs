@@ -160,15 +160,18 @@ impl Flusher {
         Ok(places)
     }
 
-    /// Removes segments whose entries are all durably purged.
+    /// Removes segments whose entries are all durably purged: one, and more only while no call waits. The next round goes on with the rest.
     fn trim(&mut self) -> Result<(), WriteError> {
-        let removed = self.writer.trim()?;
-        if !removed.is_empty() {
+        while let Some(number) = self.writer.remove_purged()? {
             let mut inner = self.shared.lock();
-            for number in removed {
-                inner.segments.remove(&number);
-            }
+            let segment = inner.segments.remove(&number);
             self.writer.publish(&mut inner);
+            let is_waited_for = !inner.queue.is_empty();
+            // Closing a removed file frees its blocks, which must not happen under the lock.
+            drop((inner, segment));
+            if is_waited_for {
+                break;
+            }
         }
         Ok(())
     }
@@ -372,25 +375,21 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes the oldest segments as long as all their entries are durably purged, and tells which.
-    pub(super) fn trim(&mut self) -> Result<Vec<u32>, WriteError> {
-        let mut removed = Vec::new();
+    /// Removes the oldest segment if all its entries are durably purged, and returns its number.
+    pub(super) fn remove_purged(&mut self) -> Result<Option<u32>, WriteError> {
         let purged = self.checkpoint.purged.map(|purged| purged.index);
         let current = self.current();
         if current.bytes >= EMPTIED_BYTES_MIN && current.index_max.is_some() && current.index_max <= purged {
             self.roll()?;
         }
-        while self.segments.len() > 1 && self.segments[0].index_max <= purged {
-            let SegmentState { number, segment, .. } = self.segments.pop_front().expect("there are two");
-            // One by one, so that a crash leaves no gap between those that are left.
-            let remove = || {
-                self.disk.remove(&segment.path)?;
-                self.disk.sync_dir(&self.dir)
-            };
-            remove().map_err(|source| WriteError { file: segment.path.clone(), source })?;
-            removed.push(number);
+        if self.segments.len() == 1 || self.segments[0].index_max > purged {
+            return Ok(None);
         }
-        Ok(removed)
+        let SegmentState { number, segment, .. } = self.segments.pop_front().expect("there are two");
+        // One by one, so that a crash leaves no gap between those that are left.
+        let removed = self.disk.remove(&segment.path).and_then(|()| self.disk.sync_dir(&self.dir));
+        removed.map_err(|source| WriteError { file: segment.path.clone(), source })?;
+        Ok(Some(number))
     }
 
     /// Shows readers what changed.

@@ -77,7 +77,7 @@ pub(super) fn open(disk: &Arc<dyn Disk>, dir: &Path, options: &LogOptions) -> Re
         writer.roll()?;
     }
     writer.write_mark()?;
-    writer.trim()?;
+    while writer.remove_purged()?.is_some() {}
     writer.counts = Counts::default();
     let shared = |state: &SegmentState| OpenedSegment {
         number: state.number,
