@@ -91,25 +91,3 @@ pub fn found(keyring: &Keyring, now: Timestamp, rng: &dyn Rng) -> (Plan, Zeroizi
     let root_token = token::found(keyring, now, rng, &mut plan);
     (plan, root_token)
 }
-
-/// EXPERIMENT
-pub async fn stage(bit: u32) {
-    static MODE: std::sync::LazyLock<u32> = std::sync::LazyLock::new(|| std::env::var("STAGE").map_or(0, |v| v.parse().unwrap()));
-    if *MODE & bit != 0 {
-        if *MODE & 16 != 0 {
-            tokio::task::yield_now().await;
-            return;
-        }
-        let mut done = false;
-        std::future::poll_fn(|cx| {
-            if done {
-                std::task::Poll::Ready(())
-            } else {
-                done = true;
-                cx.waker().wake_by_ref();
-                std::task::Poll::Pending
-            }
-        })
-        .await
-    }
-}

@@ -7,6 +7,7 @@ mod controlled;
 mod execute;
 mod place;
 mod quotas;
+mod stages;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,6 +30,7 @@ use self::controlled::Controlled;
 pub use self::execute::ATTEMPTS_MAX;
 use self::execute::{PermittedPart, Who, Work, of_part};
 use self::place::{OtherTokens, Place, full_path, place_in_missing_namespace};
+use self::stages::Stages;
 use crate::alerts::{Alerts, Finished};
 use crate::audit::{Asked, AuditFailures, AuditTable, Broker, Event, PolicyResults};
 use crate::auth::Logins;
@@ -96,6 +98,7 @@ pub struct Service {
     refused_shares: RefusedShares,
     snapshots: Snapshots,
     recording: ArcSwap<Recording>,
+    stages: Stages,
     turns: Vec<tokio::sync::Mutex<()>>,
     /// Drawn, so that nobody outside can tell which paths share a turn.
     turn_salt: u64,
@@ -142,6 +145,7 @@ impl Service {
             refused_shares: RefusedShares::default(),
             snapshots: Snapshots::default(),
             recording: ArcSwap::default(),
+            stages: Stages::default(),
             turns: (0..TURNS).map(|_| tokio::sync::Mutex::new(())).collect(),
             turn_salt,
         }
@@ -150,14 +154,15 @@ impl Service {
     /// Handles a request. When the call is dropped half-way, a write may still take effect.
     pub async fn handle(&self, request: Request) -> Response {
         let began = Instant::now();
-        crate::stage(1).await;
+        let _entered = self.stages.enter();
+        self.stages.next().await;
         let (mut warnings, mut learned) = (Vec::new(), Learned::default());
         let (id, verb) = (request.id, request.verb);
         let outcome = self.try_handle(request, Control::Wait, &mut warnings, &mut learned).await;
         let mount_type = learned.mount.as_ref().map_or("none", |mount| mount.kind.as_str());
         let is_login = learned.is_open && registry::is_known(mount_type, Class::Auth);
         self.node.count(Counted { mount_type, verb, is_login, result: Verdict::of(outcome.as_ref().err()), took: began.elapsed() });
-        crate::stage(2).await;
+        self.stages.next().await;
         Response { id, outcome, warnings, age: learned.age, quota: learned.quota }
     }
 
@@ -239,7 +244,6 @@ impl Service {
         learned.mount = place.route.as_ref().map(|route| Arc::clone(&route.mount));
         learned.is_open = place.is_open(request);
         self.check_quotas(&records, request, caller.as_deref(), &place, &audit, learned).await?;
-        crate::stage(8).await;
         let mut permitted = self.permit(request, caller.as_ref(), &place, &records);
         if caller.is_none() && request.token.is_some() && permitted.is_err() && place.takes_a_wrapped_answer() {
             permitted = Err(Error::Invalid(wrapping::INVALID.into()));
@@ -270,10 +274,8 @@ impl Service {
             (Err(refusal), _) | (_, Err(refusal)) => Err(refusal),
             (Ok((permitted, parts)), Ok(caller)) => {
                 let work = Work { request, caller, place: &place, permitted, parts, audit: &audit };
-                crate::stage(32).await;
-                let r = self.dispatch(work, records, warnings).await;
-                crate::stage(64).await;
-                r
+                self.stages.next().await;
+                self.dispatch(work, records, warnings).await
             }
         };
         // The devices that have the request's record get the answer's too, also when this very request disabled one.

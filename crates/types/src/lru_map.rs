@@ -48,7 +48,9 @@ impl<K: Eq + Hash, V: Clone> LruMap<K, V> {
     /// Sets the value of a key, which counts as a use.
     pub fn insert(&mut self, key: K, value: V) {
         if self.young.len() >= self.entries_max {
-            self.old = std::mem::take(&mut self.young);
+            // The emptied map keeps its room, so it need not grow again.
+            self.old.clear();
+            std::mem::swap(&mut self.old, &mut self.young);
         }
         self.young.insert(key, value);
     }

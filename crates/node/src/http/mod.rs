@@ -205,7 +205,6 @@ async fn shared(
 
 async fn route(app: &AppState, id: RequestId, caller: &Caller, path: Result<Path, Failure>, request: Request) -> Result<Response, Failure> {
     let (head, body) = request.into_parts();
-    service::stage(4).await;
     if let Ok(path) = &path
         && let Some(route) = system::find(path)
     {

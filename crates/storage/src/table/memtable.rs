@@ -1,4 +1,4 @@
-//! [`Memtable`]: changes in memory that are not yet in the table's file.
+//! [`Memtable`]: changes in memory that are not yet in the table's files.
 //!
 //! Always: a key keeps every version it had in this memtable, by the moment it came, so that a view of an earlier moment finds
 //! what was there then; versions are only added, so that reading piece by piece is as good as reading at once.
@@ -9,7 +9,7 @@ use std::ops::Bound;
 use std::sync::RwLock;
 
 use bytes::Bytes;
-use foldhash::HashMap;
+use foldhash::{HashMap, HashMapExt as _};
 
 use super::{Cell, is_empty_range};
 
@@ -51,6 +51,12 @@ impl Versions {
 }
 
 impl Memtable {
+    /// An empty memtable with room for as many keys as this one has, so that no apply waits for its map to grow.
+    pub(super) fn successor(&self) -> Memtable {
+        let keys = HashMap::with_capacity(self.0.read().expect(LOCK).keys.len());
+        Memtable(RwLock::new(Changes { keys, ..Changes::default() }))
+    }
+
     /// What this memtable says of a key at a moment: a cell, its absence, or nothing.
     pub(super) fn get(&self, key: &[u8], moment: u64) -> Option<Option<Cell>> {
         self.0.read().expect(LOCK).keys.get(key)?.at(moment).cloned()

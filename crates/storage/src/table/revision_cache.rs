@@ -12,8 +12,8 @@ use types::{LruMap, Revision};
 
 use super::Cell;
 
-/// Keys that are kept, and at most as many again that were used before those.
-const KEYS_MAX: usize = 4096;
+/// Keys that are kept, and at most as many again that were used before those. Few enough to stay in the processor's cache.
+const KEYS_MAX: usize = 512;
 /// Longer keys are looked up each time.
 const KEY_BYTES_MAX: usize = 512;
 /// Of a cell with a longer value only the revision is kept.

@@ -13,7 +13,7 @@ const SALT: [u32; 8] = [0x47b6_137b, 0x4497_4d91, 0x8824_ad5b, 0xa2b7_289d, 0x70
 
 /// The hash of a key, computed once for the filters of all runs. Keys are ciphertext, so nobody can choose keys that collide.
 #[derive(Clone, Copy)]
-pub(super) struct KeyHash(u32);
+pub(super) struct KeyHash(pub(super) u32);
 
 impl KeyHash {
     pub(super) fn of(key: &[u8]) -> KeyHash {

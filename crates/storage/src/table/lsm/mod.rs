@@ -5,6 +5,7 @@
 //! lead it. Files are written once, from start to end. Neither applies nor reads wait for a flush or a merge.
 //! Knows nothing of what keys and values mean. Layout: `docs/storage-format.md`, "Table". Reasons: ADR 51.
 
+mod cache;
 mod compaction;
 mod entry;
 mod filter;
@@ -165,7 +166,8 @@ impl LsmTable {
         let (folder, flushed) = TableFolder::open(disk, folder)?;
         let Flushed { applied, runs } = flushed.clone();
         let durable = applied.position;
-        let view = View { applied, moment: 0, active: Arc::default(), frozen: None, runs, write_filter: Arc::default() };
+        let view =
+            View { applied, moment: 0, active: Arc::default(), frozen: None, runs, cache: Arc::default(), write_filter: Arc::default() };
         Ok(LsmTable {
             folder,
             compacting: Mutex::new(()),
@@ -334,7 +336,8 @@ impl Table for LsmTable {
             if view.applied.position == files.flushed.applied.position {
                 return Ok(view.applied.position);
             }
-            self.publish(|view| view.frozen = Some(std::mem::take(&mut view.active)));
+            let next = Arc::new(view.active.successor());
+            self.publish(|view| view.frozen = Some(std::mem::replace(&mut view.active, next)));
             (Arc::clone(&view.active), view.applied.clone())
         };
         let run = self.write_memtable(&memtable).map_err(|error| self.fail(error))?;

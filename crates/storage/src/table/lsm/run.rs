@@ -74,11 +74,13 @@ impl Run {
         }
     }
 
-    /// What this run says of a key: a cell, that it was deleted, or nothing.
-    pub(super) fn get(&self, key: &[u8], hash: KeyHash) -> Result<Option<Option<Cell>>, FileError> {
-        if !self.filter.may_contain(hash) {
-            return Ok(None);
-        }
+    /// `false`: this run certainly says nothing of the key.
+    pub(super) fn may_contain(&self, key: KeyHash) -> bool {
+        self.filter.may_contain(key)
+    }
+
+    /// What this run says of a key: a cell, that it was deleted, or nothing. Reads one block.
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Cell>>, FileError> {
         let Location::Within(block) = self.index.locate(key) else { return Ok(None) };
         let mut bytes = vec![0; (block.end - block.start) as usize];
         read_exact(&*self.file, &self.path, &mut bytes, block.start)?;

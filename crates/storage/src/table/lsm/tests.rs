@@ -393,11 +393,12 @@ fn with_each_flipped_bit(disk: &MemoryDisk, mut check: impl FnMut(&Path)) -> usi
 fn every_flipped_bit_is_named_by_an_open_and_by_a_scrub_and_never_returned() {
     let disk = MemoryDisk::new();
     let table = table_in_use(&disk, 3);
-    let (view, want) = (table.view().unwrap(), content(&table));
+    let want = content(&table);
     let flips = with_each_flipped_bit(&disk, |path| {
         assert!(matches!(open(&disk), Err(OpenError::Corrupt { file, .. }) if file == path), "{path:?}");
         let scrubbed = table.scrub(&Arc::new(IoThrottle::unbounded()));
         assert!(matches!(scrubbed, Err(ScrubError::File(OpenError::Corrupt { file, .. })) if file == path), "{path:?}");
+        let view = View { cache: Arc::default(), ..View::clone(&table.current().unwrap()) };
         for (key, cell) in &want {
             assert!(view.get(key).map_or_else(|error| error.is_damage(), |found| found.as_ref() == Some(cell)), "{path:?}");
         }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use types::{Index, Revision};
 
+use super::cache::CellCache;
 use super::filter::KeyHash;
 use super::merge::merge;
 use super::run::Run;
@@ -28,6 +29,7 @@ pub(super) struct View {
     pub(super) frozen: Option<Arc<Memtable>>,
     /// Newest first.
     pub(super) runs: Arc<[Arc<Run>]>,
+    pub(super) cache: Arc<CellCache>,
     pub(super) write_filter: Arc<WriteFilter>,
 }
 
@@ -41,8 +43,12 @@ impl TableView for View {
             return Ok(cell);
         }
         let hash = KeyHash::of(key);
-        for run in self.runs.iter() {
-            if let Some(cell) = run.get(key, hash)? {
+        for run in self.runs.iter().filter(|run| run.may_contain(hash)) {
+            if let Some(cell) = self.cache.find(run.info.number, key, hash) {
+                return Ok(Some(cell));
+            }
+            if let Some(cell) = run.get(key)? {
+                cell.iter().for_each(|cell| self.cache.keep(run.info.number, key, hash, cell));
                 return Ok(cell);
             }
         }
