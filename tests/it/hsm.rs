@@ -421,6 +421,17 @@ async fn transit_keys_in_an_hsm_sign_and_encrypt_though_their_library_is_killed(
         refused(ask(0, &format!("other/keys/{name}"), new).await, "unknown external key reference");
     }
 
+    // The same by Vault's API.
+    let managed = json!({ "library": "softhsm", "token_label": "keys", "pin": PIN, "key_label": "signer", "mechanism": "0x1041" });
+    ask(0, "sys/managed-keys/pkcs11/managed", managed).await.unwrap();
+    let new = json!({ "type": "managed_key", "managed_key_name": "managed" });
+    refused(ask(1, "transit/keys/managed", new.clone()).await, "allowed_managed_keys");
+    ask(1, "sys/mounts/transit/tune", json!({ "allowed_managed_keys": ["managed"] })).await.unwrap();
+    ask(2, "transit/keys/managed", new).await.unwrap();
+    let signed = ask(0, "transit/sign/managed", json!({ "input": "YQ==" })).await.unwrap();
+    let verified = ask(1, "transit/verify/signer", json!({ "input": "YQ==", "signature": signed["signature"] })).await.unwrap();
+    assert_eq!(verified["valid"], true, "both name the same key");
+
     // Every node uses them, and what is public needs no HSM.
     let clients: Vec<_> = (0..3).map(|at| cluster.client_beginning_at(at)).collect();
     for at in 0..3 {

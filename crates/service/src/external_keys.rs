@@ -3,6 +3,8 @@
 //! Always: a PIN is never shown. The library of an HSM is named, and only the configuration of a node says where it is. A grant is for the mount itself, not for
 //! its path: whoever mounts something else there later does not have it.
 
+pub(crate) mod managed;
+
 use backend::route::{Field, FieldKind};
 use backend::{
     Answer, Error, ExternalKeys, HsmKey, KeyAnswer, KeyUse, Operation, Outbound, Outcome, PathParameter, parameter_group, request,
@@ -341,6 +343,10 @@ impl KeySettings {
     }
 }
 
+fn shown_id(key: &ExternalKey) -> String {
+    if key.id.is_empty() { String::new() } else { format!("0x{}", hex::encode(&key.id)) }
+}
+
 /// A key without its settings.
 fn replaced(before: ExternalKey) -> ExternalKey {
     ExternalKey { unknown_fields: before.unknown_fields, mounts: before.mounts, ..ExternalKey::default() }
@@ -424,8 +430,7 @@ impl Operation<ServiceContext> for ListKeys {
 impl Operation<ServiceContext> for ReadKey {
     async fn plan(&self, scope: &Scope<'_>) -> Result<Outcome, Error> {
         let (key, _) = find_key(scope, &self.config, &self.key)?;
-        let id = if key.id.is_empty() { String::new() } else { format!("0x{}", hex::encode(&key.id)) };
-        Ok(Outcome::data(&json!({ "id": id, "label": key.label, "rsa_oaep_hash": key.oaep_hash })))
+        Ok(Outcome::data(&json!({ "id": shown_id(&key), "label": key.label, "rsa_oaep_hash": key.oaep_hash })))
     }
 }
 
@@ -518,7 +523,7 @@ impl Operation<ServiceContext> for DeleteGrant {
     }
 }
 
-/// Has a key used for the mount with this UUID, if that was granted it.
+/// Uses a key for the mount with this UUID, if that may. `reference` is `<config>:<key>`, or the name of a managed key.
 async fn use_key(
     (records, namespace): (&Records, &Namespace),
     outbound: &dyn Outbound,
@@ -528,8 +533,12 @@ async fn use_key(
 ) -> Result<KeyAnswer, Error> {
     // One answer for a key that is not there, and for one that is not for this mount.
     let unknown = || Error::Invalid(format!("unknown external key reference: {reference} (is the key granted to this mount?)"));
-    let (config_name, name) = reference.split_once(':').ok_or_else(unknown)?;
     let is_name = |name: &str| <ShortName as PathParameter>::read("name", name).is_ok() && !name.is_empty();
+    let Some((config_name, name)) = reference.split_once(':') else {
+        let key = if is_name(reference) { managed::find_allowed(records, namespace, mount_uuid, reference)? } else { None };
+        let unknown = || Error::Invalid(format!("unknown managed key: {reference} (is it in this mount's allowed_managed_keys?)"));
+        return outbound.use_hsm_key(namespace.path.as_str(), &key.ok_or_else(unknown)?, usage).await;
+    };
     if !is_name(config_name) || !is_name(name) {
         return Err(unknown());
     }
@@ -556,7 +565,7 @@ impl ExternalKeys for MountHost<'_> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::sync::{Arc, Mutex};
 
     use backend::{Call, CallAnswer, CallError};
@@ -568,7 +577,7 @@ mod tests {
 
     /// An HSM that has each key it is asked for, and remembers who has asked with which PIN.
     #[derive(Default)]
-    struct Hsm(Mutex<Vec<String>>);
+    pub(crate) struct Hsm(Mutex<Vec<String>>);
 
     #[async_trait::async_trait]
     impl Outbound for Hsm {
@@ -589,7 +598,7 @@ mod tests {
         }
     }
 
-    async fn granted() -> (World, Arc<Hsm>) {
+    pub(super) async fn granted() -> (World, Arc<Hsm>) {
         let hsm = Arc::new(Hsm::default());
         let world = World::connected(7, Arc::<Hsm>::clone(&hsm));
         let write =

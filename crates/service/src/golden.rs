@@ -194,10 +194,13 @@ fn records_of_version_1() {
         pin: b"1234".to_vec(),
         disable_software_encryption: true,
     };
-    golden!("external-key-config-v1.bin", config);
+    golden!("external-key-config-v1.bin", config.clone());
     let key =
         stored::ExternalKey { unknown_fields: None, label: "k".into(), id: vec![10], oaep_hash: "sha1".into(), mounts: vec!["m".into()] };
-    golden!("external-key-v1.bin", key);
+    golden!("external-key-v1.bin", key.clone());
+    let managed =
+        stored::ManagedKey { unknown_fields: None, config: Some(config), key: Some(key), mechanism: "0x1087".into(), any_mount: true };
+    golden!("managed-key-v1.bin", managed);
 
     let token = Some(stored::TokenParameters { policies: vec!["p".into()], ..stored::TokenParameters::default() });
     let config =
@@ -813,6 +816,7 @@ fn mounts_namespaces_and_wrapped_answers_of_version_1() {
         }),
         // Off leaves no byte: the golden ones are those of the version before these fields.
         force_no_cache: false,
+        allowed_managed_keys: Vec::new(),
         upgrading: false,
     };
     golden!("mounts-v1.bin", stored::MountTable { unknown_fields: None, mounts: vec![mount] });

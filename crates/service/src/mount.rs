@@ -47,6 +47,8 @@ pub struct Mount {
     pub passthrough_request_headers: Vec<String>,
     /// Response headers that the engine may set. No engine here sets any.
     pub allowed_response_headers: Vec<String>,
+    /// Names of the keys of `sys/managed-keys` that it may use.
+    pub allowed_managed_keys: Vec<String>,
     /// Of an auth method: `default-service`, `default-batch`, `service` or `batch`; empty means the first.
     pub token_type: String,
     /// Asked for and shown. Always so: no cache here ever answers with what is old.
@@ -132,6 +134,7 @@ impl From<stored::Mount> for Mount {
             audit_non_hmac_response_keys: mount.audit_non_hmac_response_keys,
             passthrough_request_headers: mount.passthrough_request_headers,
             allowed_response_headers: mount.allowed_response_headers,
+            allowed_managed_keys: mount.allowed_managed_keys,
             token_type: mount.token_type,
             user_lockout: mount.user_lockout,
             force_no_cache: mount.force_no_cache,
@@ -158,6 +161,7 @@ impl From<&Mount> for stored::Mount {
             audit_non_hmac_response_keys: mount.audit_non_hmac_response_keys,
             passthrough_request_headers: mount.passthrough_request_headers,
             allowed_response_headers: mount.allowed_response_headers,
+            allowed_managed_keys: mount.allowed_managed_keys,
             token_type: mount.token_type,
             user_lockout: mount.user_lockout,
             force_no_cache: mount.force_no_cache,
@@ -376,6 +380,7 @@ mod tests {
             audit_non_hmac_response_keys: vec!["b".into()],
             passthrough_request_headers: vec!["c".into()],
             allowed_response_headers: vec!["d".into()],
+            allowed_managed_keys: vec!["e".into()],
             token_type: "batch".into(),
             user_lockout: Some(stored::UserLockout {
                 unknown_fields: None,

@@ -119,6 +119,7 @@ const RECORDS: &[(&str, &str)] = &[
     ("ns/*/identity/oidc-role/*", "OidcRole"),
     ("ns/*/identity/oidc-scope/*", "OidcScope"),
     ("ns/*/lease/**", "Lease"),
+    ("ns/*/managed-key/*", "ManagedKey"),
     ("ns/*/mounts", "MountTable"),
     ("ns/*/moves", "Moves"),
     ("ns/*/password-policy/*", "PasswordPolicy"),
@@ -334,7 +335,8 @@ impl Shared {
 #[tokio::test]
 async fn no_field_of_a_newer_release_is_lost_when_this_one_changes_a_record() {
     let folder = tempfile::tempdir().unwrap();
-    let mut shared = Shared { world: World::new(50), pool: pool(), kept: BTreeSet::new() };
+    let world = World::connected(50, std::sync::Arc::new(crate::external_keys::tests::Hsm::default()));
+    let mut shared = Shared { world, pool: pool(), kept: BTreeSet::new() };
     let log = folder.path().join("audit.log");
     shared.ask(Verb::Write, "sys/audit/file", json!({ "type": "file", "options": { "file_path": log } })).await;
     shared.write("sys/config/auditing/request-headers/x-a", json!({ "hmac": true }), json!({ "hmac": false })).await;
@@ -468,6 +470,8 @@ async fn no_field_of_a_newer_release_is_lost_when_this_one_changes_a_record() {
     let key = |label: &str| json!({ "label": label, "verify": false });
     shared.write("sys/external-keys/configs/hsm/keys/k", key("a"), key("b")).await;
     shared.ask(Verb::Write, "sys/external-keys/configs/hsm/keys/k/grants/transit", json!({})).await;
+    let managed = |pin: &str| json!({ "library": "l", "token_label": "t", "key_label": "k", "pin": pin });
+    shared.write("sys/managed-keys/pkcs11/m", managed("1"), managed("2")).await;
     shared.write("transit/config/keys", json!({ "disable_upsert": true }), json!({ "disable_upsert": false })).await;
     shared.ask(Verb::Write, "transit/keys/k", json!({})).await;
     shared.ask(Verb::Write, "transit/keys/k/config", json!({ "deletion_allowed": true })).await;

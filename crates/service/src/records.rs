@@ -13,7 +13,7 @@
 //! | `ns/<id>/token-lease/<tag>/<lease id>` | leases that end with a token |
 //! | `mount-lease/<mount uuid>/<hash>` | credentials of a mount that are not revoked yet |
 //! | `ns/<id>/cubbyhole/<tag>/…` | a token's own secrets; below a wrapping token `response`, the wrapped answer |
-//! | `ns/<id>/external-key-config/<config>`, `ns/<id>/external-key/<config>/<key>` | keys in HSMs |
+//! | `ns/<id>/external-key-config/<config>`, `ns/<id>/external-key/<config>/<key>`, `ns/<id>/managed-key/<name>` | keys in HSMs |
 //! | `ns/<id>/moves` | the last moves of mounts |
 //! | `ns/<id>/identity/…` | entities and groups: see `identity/store.rs` |
 //! | `ns/<id>/access-…` | requests for access: see `access/mod.rs` |

@@ -38,7 +38,7 @@ request! {
 
 fn signing_version(context: &Context<'_>, name: &str, version: Option<i64>) -> Result<(Key, FoundVersion), Error> {
     let key = Key::existing(context, name, &format!("key with provided name '{name}' not found"))?;
-    if !key.kind.signs() || matches!(key.kind, KeyType::MlDsa(_)) {
+    if !key.kind.signs() || matches!(key.kind, KeyType::MlDsa(_) | KeyType::SlhDsa(_)) {
         return invalid(format!("key type '{}' does not support certificates", key.kind.name().0));
     }
     if key.settings.derived {

@@ -116,11 +116,13 @@ fn no_raw(kind: KeyType) -> Error {
 
 fn public_part(kind: KeyType, public_key: &[u8], format: Format) -> Result<String, Error> {
     let der = match kind {
-        KeyType::Ed25519 | KeyType::MlDsa(_) | KeyType::MlKem(_) if matches!(format, Format::Usual | Format::Raw) => {
+        KeyType::Ed25519 | KeyType::MlDsa(_) | KeyType::SlhDsa(_) | KeyType::MlKem(_) if matches!(format, Format::Usual | Format::Raw) => {
             return Ok(STANDARD.encode(public_key));
         }
         KeyType::Ed25519 => [&ED25519_PREFIX[..], public_key].concat(),
-        KeyType::MlDsa(_) | KeyType::MlKem(_) => return invalid(format!("keys of the type {} have only the format raw", kind.name().0)),
+        KeyType::MlDsa(_) | KeyType::SlhDsa(_) | KeyType::MlKem(_) => {
+            return invalid(format!("keys of the type {} have only the format raw", kind.name().0));
+        }
         _ if format == Format::Raw => return Err(no_raw(kind)),
         _ => public_key.to_vec(),
     };
@@ -134,7 +136,9 @@ fn private_part(kind: KeyType, stored: &TransitKeyVersion, format: Format) -> Re
         return Ok(String::new());
     }
     let (tag, der) = match (kind, format) {
-        (KeyType::Ed25519 | KeyType::MlDsa(_) | KeyType::MlKem(_), Format::Usual | Format::Raw) => return Ok(STANDARD.encode(&stored.key)),
+        (KeyType::Ed25519 | KeyType::MlDsa(_) | KeyType::SlhDsa(_) | KeyType::MlKem(_), Format::Usual | Format::Raw) => {
+            return Ok(STANDARD.encode(&stored.key));
+        }
         (_, Format::Raw) => return Err(no_raw(kind)),
         (KeyType::Rsa(_), Format::Usual) => {
             let inner = PrivateKeyInfo::try_from(stored.key.as_slice()).map_err(|_| Error::Malformed)?;

@@ -1,6 +1,6 @@
 //! Keys in an HSM: this engine knows their references and public halves, and has the HSM do the rest.
 
-use backend::{Context, Error, KeyUse, SignatureScheme};
+use backend::{Context, Error, KeyUse, SignatureScheme, parameter_group};
 use crypto::SecretBytes;
 use proto::stored::TransitKeyVersion;
 
@@ -8,6 +8,35 @@ use crate::ecdsa::{Marshaling, to_asn1};
 use crate::invalid;
 use crate::key_type::KeyType;
 use crate::version::{Content, KeyVersion, SignatureOptions};
+
+parameter_group! {
+    /// Which key in an HSM a new version is.
+    pub(crate) struct HsmKeyName {
+        /// Only for a key in an HSM: the key there, as <config>:<key> of sys/external-keys.
+        body external_key_ref: Option<String>,
+        /// In place of external_key_ref: the name of a key of sys/managed-keys.
+        body managed_key_name: Option<String>,
+    }
+}
+
+/// Whether a reference is the name of a managed key, and not `<config>:<key>`.
+pub(crate) fn is_managed(reference: &str) -> bool {
+    !reference.contains(':')
+}
+
+impl HsmKeyName {
+    /// `None`: no key is named.
+    pub(crate) fn reference(&self) -> Result<Option<&str>, Error> {
+        match [&self.external_key_ref, &self.managed_key_name].map(|text| text.as_deref().filter(|text| !text.is_empty())) {
+            [Some(_), Some(_)] => invalid("give external_key_ref or managed_key_name, not both"),
+            [Some(reference), None] if is_managed(reference) => {
+                invalid(format!("unknown external key reference: {reference} (write <config>:<key>)"))
+            }
+            [None, Some(name)] if !is_managed(name) => invalid("managed_key_name must not have a colon"),
+            [reference, name] => Ok(reference.or(name)),
+        }
+    }
+}
 
 /// One version of such a key.
 pub(crate) struct ExternalVersion {
@@ -31,8 +60,8 @@ pub(crate) async fn next_version(context: &Context<'_>, kind: KeyType, reference
 
 /// A version that is the key of this reference, which must be there.
 pub(crate) async fn new_version(context: &Context<'_>, reference: Option<&str>) -> Result<TransitKeyVersion, Error> {
-    let Some(reference) = reference.filter(|reference| !reference.is_empty()) else {
-        return invalid("a key of the type external-key needs external_key_ref: <config>:<key> of sys/external-keys");
+    let Some(reference) = reference else {
+        return invalid("a key of the type external-key needs external_key_ref (<config>:<key> of sys/external-keys), or managed_key_name");
     };
     let described = context.use_external_key(reference, KeyUse::Describe).await?;
     let unknown = || Error::Invalid(format!("the key {reference} is of a type that transit does not know: {}", described.kind));

@@ -44,7 +44,7 @@ request! {
         body hash_function: Option<String>,
         /// The key's type. aes256-gcm96 by default.
         body r#type: Option<String>,
-        /// Of ml-dsa 44, 65 or 87.
+        /// Of ml-dsa 44, 65 or 87; of slh-dsa such as slh-dsa-sha2-128s.
         body parameter_set: Option<String>,
         /// Whether the key can be rotated here, which makes a new version that the other side does not have. False by default.
         body allow_rotation: Option<bool>,
@@ -141,7 +141,7 @@ fn parse_public(kind: KeyType, text: &str) -> Result<Vec<u8>, Error> {
             ParsedPublicKey::new(set.verification(), &der).map_err(|_| wrong())?;
             Ok(der[der.len() - set.public_key_bytes()..].to_vec())
         }
-        KeyType::MlKem(_) => invalid("provided type does not support public_key import"),
+        KeyType::SlhDsa(_) | KeyType::MlKem(_) => invalid("provided type does not support public_key import"),
         _ => Ok(der),
     }
 }

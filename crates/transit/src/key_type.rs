@@ -10,10 +10,14 @@ use backend::Error;
 use crate::cipher::CipherType;
 use crate::ecdsa::Curve;
 use crate::invalid;
+use crate::slh_dsa::SlhDsa;
 
 /// Bytes of an HMAC key.
 pub(crate) const HMAC_KEY_BYTES_MIN: u32 = 32;
 pub(crate) const HMAC_KEY_BYTES_MAX: u32 = 512;
+
+/// Vault's name of the type `external-key`.
+pub(crate) const MANAGED_KEY: &str = "managed_key";
 
 /// What a key is for, and how long it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +36,8 @@ pub(crate) enum KeyType {
     Cmac(usize),
     /// Signs, also against quantum computers (FIPS 204).
     MlDsa(MlDsa),
+    /// Signs, also against quantum computers, by hash functions only (FIPS 205).
+    SlhDsa(SlhDsa),
     /// Encrypts, also against quantum computers (FIPS 203).
     MlKem(MlKem),
     /// In an HSM. Each version says what it can.
@@ -120,10 +126,23 @@ const TYPES: &[(&str, &str, KeyType)] = &[
     ("ml-dsa", "44", KeyType::MlDsa(MlDsa::MlDsa44)),
     ("ml-dsa", "65", KeyType::MlDsa(MlDsa::MlDsa65)),
     ("ml-dsa", "87", KeyType::MlDsa(MlDsa::MlDsa87)),
+    ("slh-dsa", "slh-dsa-sha2-128s", KeyType::SlhDsa(SlhDsa::Sha2_128S)),
+    ("slh-dsa", "slh-dsa-sha2-128f", KeyType::SlhDsa(SlhDsa::Sha2_128F)),
+    ("slh-dsa", "slh-dsa-sha2-192s", KeyType::SlhDsa(SlhDsa::Sha2_192S)),
+    ("slh-dsa", "slh-dsa-sha2-192f", KeyType::SlhDsa(SlhDsa::Sha2_192F)),
+    ("slh-dsa", "slh-dsa-sha2-256s", KeyType::SlhDsa(SlhDsa::Sha2_256S)),
+    ("slh-dsa", "slh-dsa-sha2-256f", KeyType::SlhDsa(SlhDsa::Sha2_256F)),
+    ("slh-dsa", "slh-dsa-shake-128s", KeyType::SlhDsa(SlhDsa::Shake128S)),
+    ("slh-dsa", "slh-dsa-shake-128f", KeyType::SlhDsa(SlhDsa::Shake128F)),
+    ("slh-dsa", "slh-dsa-shake-192s", KeyType::SlhDsa(SlhDsa::Shake192S)),
+    ("slh-dsa", "slh-dsa-shake-192f", KeyType::SlhDsa(SlhDsa::Shake192F)),
+    ("slh-dsa", "slh-dsa-shake-256s", KeyType::SlhDsa(SlhDsa::Shake256S)),
+    ("slh-dsa", "slh-dsa-shake-256f", KeyType::SlhDsa(SlhDsa::Shake256F)),
     ("ml-kem", "512", KeyType::MlKem(MlKem::MlKem512)),
     ("ml-kem", "768", KeyType::MlKem(MlKem::MlKem768)),
     ("ml-kem", "1024", KeyType::MlKem(MlKem::MlKem1024)),
     ("external-key", "", KeyType::External),
+    (MANAGED_KEY, "", KeyType::External),
 ];
 
 impl KeyType {
@@ -155,7 +174,7 @@ impl KeyType {
     }
 
     pub(crate) fn signs(self) -> bool {
-        matches!(self, KeyType::Rsa(_) | KeyType::Ecdsa(_) | KeyType::Ed25519 | KeyType::MlDsa(_) | KeyType::External)
+        matches!(self, KeyType::Rsa(_) | KeyType::Ecdsa(_) | KeyType::Ed25519 | KeyType::MlDsa(_) | KeyType::SlhDsa(_) | KeyType::External)
     }
 
     pub(crate) fn derives(self) -> bool {

@@ -12,8 +12,9 @@ use types::Timestamp;
 
 use crate::Transit;
 use crate::encoding::{decode_context, pem_text};
+use crate::external::HsmKeyName;
 use crate::key::{Key, key_record, schedule, version_record};
-use crate::key_type::{HMAC_KEY_BYTES_MAX, HMAC_KEY_BYTES_MIN, KeyType};
+use crate::key_type::{HMAC_KEY_BYTES_MAX, HMAC_KEY_BYTES_MIN, KeyType, MANAGED_KEY};
 use crate::{external, invalid, version};
 
 const AUTO_ROTATE_MIN: Duration = Duration::from_secs(3600);
@@ -35,9 +36,9 @@ request! {
     /// Creates a key. One that exists is left as it is.
     pub(super) struct Create {
         path name: String,
-        /// aes256-gcm96 (the default), aes128-gcm96, chacha20-poly1305, xchacha20-poly1305, rsa-2048, rsa-3072, rsa-4096, ecdsa-p256, ecdsa-p384, ecdsa-p521, ed25519, hmac, aes128-cmac, aes192-cmac, aes256-cmac, ml-dsa, ml-kem or external-key.
+        /// aes256-gcm96 (the default), aes128-gcm96, chacha20-poly1305, xchacha20-poly1305, rsa-2048, rsa-3072, rsa-4096, ecdsa-p256, ecdsa-p384, ecdsa-p521, ed25519, hmac, aes128-cmac, aes192-cmac, aes256-cmac, ml-dsa, slh-dsa, ml-kem, or external-key, which Vault calls managed_key.
         body r#type: Option<String>,
-        /// Of ml-dsa 44, 65 or 87; of ml-kem 512, 768 or 1024.
+        /// Of ml-dsa 44, 65 or 87; of slh-dsa such as slh-dsa-sha2-128s; of ml-kem 512, 768 or 1024.
         body parameter_set: Option<String>,
         /// Whether each request must give a context, from which its own key is derived. False by default.
         body derived: Option<bool>,
@@ -51,8 +52,7 @@ request! {
         body auto_rotate_period: Option<Duration>,
         /// Bytes of an HMAC key, 32 to 512. 32 by default.
         body key_size: Option<u64>,
-        /// Of external-key: which key in an HSM, as <config>:<key> of sys/external-keys.
-        body external_key_ref: Option<String>,
+        group hsm_key: HsmKeyName,
         /// Of no effect here: for clients that send it with every request.
         body context: std::marker::PhantomData<String>,
     }
@@ -82,8 +82,7 @@ request! {
     /// Adds a new version, which encrypts and signs from now on.
     pub(super) struct Rotate {
         path name: String,
-        /// For a key in an HSM, and only for it: the key there that is the new version, as <config>:<key> of sys/external-keys.
-        body external_key_ref: Option<String>,
+        group hsm_key: HsmKeyName,
     }
 
     /// Deletes old versions for good.
@@ -170,7 +169,7 @@ fn describe(context: &Context<'_>, key: &Key, derivation: &[u8]) -> Result<Value
         let public_key = match key.kind {
             KeyType::Ed25519 if settings.derived && derivation.is_empty() => String::new(),
             KeyType::Ed25519 => STANDARD.encode(version.ed25519_public(settings, derivation)?),
-            KeyType::MlDsa(_) | KeyType::MlKem(_) => STANDARD.encode(&version.stored.public_key),
+            KeyType::MlDsa(_) | KeyType::SlhDsa(_) | KeyType::MlKem(_) => STANDARD.encode(&version.stored.public_key),
             KeyType::Rsa(_) | KeyType::Ecdsa(_) => pem_text("PUBLIC KEY", &version.stored.public_key),
             KeyType::Cipher(_) | KeyType::Hmac | KeyType::Cmac(_) | KeyType::External => {
                 versions.insert(number.to_string(), json!(created.seconds()));
@@ -185,16 +184,18 @@ fn describe(context: &Context<'_>, key: &Key, derivation: &[u8]) -> Result<Value
     }
     show("keys", Value::Object(versions));
     if key.kind == KeyType::External {
-        show("external_key_ref", json!(latest.stored.external_key_ref));
+        let reference = &latest.stored.external_key_ref;
+        if external::is_managed(reference) {
+            show("type", json!(MANAGED_KEY));
+            show("managed_key_name", json!(reference));
+        } else {
+            show("external_key_ref", json!(reference));
+        }
     }
     Ok(shown)
 }
 
-const NOT_EXTERNAL: &str = "external_key_ref is for keys of the type external-key only";
-
-fn has_text(text: &Option<String>) -> bool {
-    text.as_ref().is_some_and(|text| !text.is_empty())
-}
+const NOT_EXTERNAL: &str = "external_key_ref and managed_key_name are for keys of the type external-key only";
 
 /// A key in an HSM does not leave it, and nobody here can make a new one there.
 fn check_external(kind: KeyType, settings: &TransitKey) -> Result<(), Error> {
@@ -296,8 +297,8 @@ impl Operation for Create {
         settings.plaintext_backup_allowed = self.allow_plaintext_backup.unwrap_or_default();
         check_external(kind, &settings)?;
         let first = match kind {
-            KeyType::External => external::new_version(context, self.external_key_ref.as_deref()).await?,
-            _ if has_text(&self.external_key_ref) => return invalid(NOT_EXTERNAL),
+            KeyType::External => external::new_version(context, self.hsm_key.reference()?).await?,
+            _ if self.hsm_key.reference()?.is_some() => return invalid(NOT_EXTERNAL),
             _ => version::generate(context, kind, settings.key_bytes)?,
         };
         let mut plan = Plan::new();
@@ -399,11 +400,11 @@ impl Operation for Rotate {
         let mut plan = Plan::new();
         if key.kind == KeyType::External {
             key.check_not_deleted()?;
-            let version = external::next_version(context, key.kind_in_use(context)?, self.external_key_ref.as_deref()).await?;
+            let version = external::next_version(context, key.kind_in_use(context)?, self.hsm_key.reference()?).await?;
             let key = key.add_version((*key.settings).clone(), version, &mut plan)?;
             return changed(context, plan, &key);
         }
-        if has_text(&self.external_key_ref) {
+        if self.hsm_key.reference()?.is_some() {
             return invalid(NOT_EXTERNAL);
         }
         let (key, jobs) = key.rotate(context, false, &mut plan)?;

@@ -36,6 +36,7 @@ mod keys;
 mod rsa_key;
 mod settings;
 mod sign;
+mod slh_dsa;
 #[cfg(test)]
 mod tests;
 mod version;

@@ -14,6 +14,7 @@ use crate::invalid;
 use crate::key::Key;
 use crate::key_type::KeyType;
 use crate::rsa_key::{Padding, Salt};
+use crate::slh_dsa;
 use crate::version::{Signature, SignatureOptions};
 
 const DEFAULT_HASH: &str = "sha2-256";
@@ -229,6 +230,12 @@ impl Operation for Sign {
         }
         let options = self.options.check(key.kind_in_use(context)?, self.url_algorithm.as_deref())?;
         let inputs = Inputs::new(&self.input, self.batch_input.as_ref())?;
+        if matches!(key.kind, KeyType::SlhDsa(_)) && inputs.iter().count() > slh_dsa::BATCH_INPUTS_MAX {
+            return invalid(format!(
+                "an slh-dsa key signs at most {} inputs in one request (send smaller batches)",
+                slh_dsa::BATCH_INPUTS_MAX
+            ));
+        }
         let is_batch = self.batch_input.is_some();
         let failed = || Some(Made { key_version: 0, signature: None, public_key: None, publickey: None });
         let key = &key;

@@ -13,7 +13,7 @@ use crate::Transit;
 use crate::hash::HashFunction;
 
 /// Types whose keys are made quickly, with their parameter sets.
-const TYPES: [(&str, &str); 17] = [
+const TYPES: [(&str, &str); 18] = [
     ("aes256-gcm96", ""),
     ("aes128-gcm96", ""),
     ("chacha20-poly1305", ""),
@@ -28,6 +28,7 @@ const TYPES: [(&str, &str); 17] = [
     ("aes256-cmac", ""),
     ("ml-dsa", "44"),
     ("ml-dsa", "87"),
+    ("slh-dsa", "slh-dsa-sha2-128f"),
     ("ml-kem", "512"),
     ("ml-kem", "768"),
     ("ml-kem", "1024"),
@@ -385,7 +386,7 @@ fn rsa_signatures_have_every_hash_padding_and_salt() {
 #[test]
 fn other_signatures_and_macs_are_verified() {
     let mount = mount();
-    for (kind, set) in [("ed25519", ""), ("ml-dsa", "44"), ("ml-dsa", "65"), ("ml-dsa", "87")] {
+    for (kind, set) in [("ed25519", ""), ("ml-dsa", "44"), ("ml-dsa", "65"), ("ml-dsa", "87"), ("slh-dsa", "slh-dsa-sha2-128f")] {
         let name = format!("{kind}{set}");
         create(&mount, &name, kind, json!({ "parameter_set": set }));
         let signature = data(&mount, &format!("POST sign/{name}"), json!({ "input": "YQ==" }))["signature"].clone();
@@ -394,6 +395,8 @@ fn other_signatures_and_macs_are_verified() {
             assert_eq!(data(&mount, &format!("POST verify/{name}"), body), json!({ "valid": valid }));
         }
     }
+    let many = json!({ "batch_input": vec![json!({ "input": "YQ==" }); 17] });
+    refused(&mount, "POST sign/slh-dsaslh-dsa-sha2-128f", many, "at most 16 inputs");
     create(&mount, "derived", "ed25519", json!({ "derived": true }));
     let signed = data(&mount, "POST sign/derived", json!({ "input": "YQ==", "context": "YQ==" }));
     assert_eq!(signed["public_key"], data(&mount, "GET keys/derived?context=YQ==", Value::Null)["keys"]["1"]["public_key"]);

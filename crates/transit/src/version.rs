@@ -20,6 +20,7 @@ use crate::hash::HashFunction;
 use crate::invalid;
 use crate::key_type::{HMAC_KEY_BYTES_MAX, HMAC_KEY_BYTES_MIN, KeyType, MlDsa, MlKem};
 use crate::rsa_key::{self, Padding, RsaKey};
+use crate::slh_dsa::SlhDsa;
 
 const MISSING_CONTEXT: &str = "missing 'context' for key derivation; the key was created using a derived key, which means additional, \
                                per-request information must be included in order to perform operations with the key";
@@ -46,6 +47,7 @@ enum Material {
     Secret,
     Cmac(cmac::Key),
     MlDsa(MlDsa),
+    SlhDsa(SlhDsa),
     MlKem(MlKem),
     External(Box<ExternalVersion>),
 }
@@ -125,6 +127,7 @@ pub(crate) fn generate(context: &Context<'_>, kind: KeyType, key_bytes: u32) -> 
         KeyType::Hmac => random(key_bytes as usize),
         KeyType::Cmac(bytes) => random(bytes),
         KeyType::Ed25519 | KeyType::MlDsa(_) => random(32),
+        KeyType::SlhDsa(set) => set.generate(context.rng).ok_or(Error::Internal)?,
         KeyType::Rsa(bits) => compute(|| rsa_key::generate(bits))?,
         KeyType::Ecdsa(curve) => ecdsa::generate(curve)?,
         KeyType::MlKem(set) => {
@@ -159,6 +162,7 @@ pub(crate) fn from_private(context: &Context<'_>, kind: KeyType, mut key: Vec<u8
             let pair = PqdsaKeyPair::from_seed(set.signing(), &key).map_err(|_| wrong())?;
             pair.public_key().as_ref().to_vec()
         }
+        KeyType::SlhDsa(set) => set.public_of(&key).ok_or_else(wrong)?,
         // Its public half does not follow from the form in which AWS-LC stores it.
         KeyType::MlKem(_) | KeyType::External => return Err(wrong()),
     };
@@ -217,6 +221,7 @@ impl KeyVersion {
                 }
                 Material::MlDsa(set)
             }
+            KeyType::SlhDsa(set) => set.is_pair(&stored.key, &stored.public_key).then_some(Material::SlhDsa(set))?,
             KeyType::MlKem(set) => {
                 let (encapsulated, secret) = EncapsulationKey::new(set.algorithm(), &stored.public_key).ok()?.encapsulate().ok()?;
                 let own = DecapsulationKey::new(set.algorithm(), &stored.key).ok()?.decapsulate(encapsulated).ok()?;
@@ -330,6 +335,7 @@ impl KeyVersion {
                 signature.truncate(length);
                 Ok(alone(signature))
             }
+            Material::SlhDsa(set) => set.sign(&self.stored.key, rng, input, true).map(alone).ok_or(Error::Malformed),
             _ => Err(Error::Internal),
         }
     }
@@ -354,6 +360,7 @@ impl KeyVersion {
                 let public = ParsedPublicKey::new(set.verification(), &self.stored.public_key).map_err(|_| Error::Malformed)?;
                 Ok(public.verify_sig(input, signature).is_ok())
             }
+            Material::SlhDsa(set) => Ok(set.verify(&self.stored.public_key, input, signature)),
             Material::External(external) => match &external.public {
                 Some(public) => public.verify(key, context, input, signature, options),
                 None => invalid(format!("key type {} does not support verification", external.kind.name().0)),

@@ -433,6 +433,7 @@ fn mounting_body(mount: &Mount) -> Body {
         ("audit_non_hmac_response_keys", json!(mount.audit_non_hmac_response_keys)),
         ("passthrough_request_headers", json!(mount.passthrough_request_headers)),
         ("allowed_response_headers", json!(mount.allowed_response_headers)),
+        ("allowed_managed_keys", json!(mount.allowed_managed_keys)),
     ];
     let is_set = |value: &Value| !matches!(value.to_string().as_str(), "0" | "\"\"" | "[]");
     let config: BTreeMap<_, _> = settings.into_iter().filter(|(_, value)| is_set(value)).collect();

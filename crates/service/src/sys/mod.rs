@@ -64,6 +64,7 @@ const TABLES: &[&[SystemRoute]] = &[
     cors::ROUTES,
     explain::ROUTES,
     crate::external_keys::ROUTES,
+    crate::external_keys::managed::ROUTES,
     join::ROUTES,
     crate::leaks::ROUTES,
     leases::ROUTES,

@@ -195,6 +195,7 @@ fn settings(mount: &Mount, shown: &mut Map<String, Value>) {
         ("audit_non_hmac_response_keys", &mount.audit_non_hmac_response_keys),
         ("passthrough_request_headers", &mount.passthrough_request_headers),
         ("allowed_response_headers", &mount.allowed_response_headers),
+        ("allowed_managed_keys", &mount.allowed_managed_keys),
     ] {
         if !list.is_empty() {
             shown.insert(name.into(), json!(list));
@@ -354,7 +355,7 @@ struct Tuning {
     options: Option<BTreeMap<String, String>>,
     force_no_cache: Option<bool>,
     listing_visibility: Option<String>,
-    lists: [Option<Vec<String>>; 4],
+    lists: [Option<Vec<String>>; 5],
     token_type: Option<String>,
     user_lockout: Option<LockoutTuning>,
 }
@@ -458,6 +459,7 @@ impl ParameterGroup for Tuning {
         Field::optional("audit_non_hmac_response_keys", FieldKind::List, "Members of answers that audit records show in clear."),
         Field::optional("passthrough_request_headers", FieldKind::List, "Headers that the engine can read. No engine uses any yet."),
         Field::optional("allowed_response_headers", FieldKind::List, "Headers that the engine can set. No engine uses any yet."),
+        Field::optional("allowed_managed_keys", FieldKind::List, "Names of the keys of sys/managed-keys that the engine may use."),
         Field::optional("token_type", FieldKind::Text, "For auth methods: default-service, default-batch, service or batch."),
         Field::optional(
             "user_lockout_config",
@@ -474,8 +476,13 @@ impl ParameterGroup for Tuning {
 impl Tuning {
     /// Reads the members that are settings. Settings of Vault that mean nothing here are refused, unless they ask for nothing.
     fn of(fields: &Fields<'_>, source: Source) -> Result<Tuning, Error> {
-        const LISTS: [&str; 4] =
-            ["audit_non_hmac_request_keys", "audit_non_hmac_response_keys", "passthrough_request_headers", "allowed_response_headers"];
+        const LISTS: [&str; 5] = [
+            "audit_non_hmac_request_keys",
+            "audit_non_hmac_response_keys",
+            "passthrough_request_headers",
+            "allowed_response_headers",
+            "allowed_managed_keys",
+        ];
         let mut tuning = Tuning {
             lease_ttl_default: lease_ttl(fields, "default_lease_ttl")?,
             lease_ttl_max: lease_ttl(fields, "max_lease_ttl")?,
@@ -532,11 +539,12 @@ impl Tuning {
         set(&mut mount.force_no_cache, &self.force_no_cache);
         set(&mut mount.listing_visibility, &self.listing_visibility);
         set(&mut mount.token_type, &self.token_type);
-        let [request_keys, response_keys, request_headers, response_headers] = &self.lists;
+        let [request_keys, response_keys, request_headers, response_headers, managed_keys] = &self.lists;
         set(&mut mount.audit_non_hmac_request_keys, request_keys);
         set(&mut mount.audit_non_hmac_response_keys, response_keys);
         set(&mut mount.passthrough_request_headers, request_headers);
         set(&mut mount.allowed_response_headers, response_headers);
+        set(&mut mount.allowed_managed_keys, managed_keys);
         if let Some(tuning) = &self.user_lockout {
             if !mount.is_auth() || registry::backend_of(mount).is_none_or(|backend| !backend.locks_names()) {
                 return Err(format!("tuning of user lockout configuration for auth type {:?} not allowed", mount.kind));
