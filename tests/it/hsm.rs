@@ -450,6 +450,12 @@ async fn transit_keys_in_an_hsm_sign_and_encrypt_though_their_library_is_killed(
         let results = there.decrypt_all("data", &[&bound, &good]).await.unwrap();
         assert!(matches!(results.as_slice(), [Err(text), Ok(_)] if text.contains("authentication failed")), "{results:?}");
     }
+    let largest = vec![7; 256 * 1024];
+    let ciphertext = clients[0].transit("transit").encrypt("data", &largest).await.unwrap();
+    assert!(
+        **clients[0].transit("transit").decrypt("data", &ciphertext).await.as_ref().unwrap() == *largest,
+        "what encrypts also decrypts"
+    );
     for (path, words) in
         [("keys/data/config", "cannot be exported"), ("hmac/data", "no HMAC key"), ("keys/data/rotate", "needs external_key_ref")]
     {
@@ -505,6 +511,12 @@ async fn transit_keys_in_an_hsm_sign_and_encrypt_though_their_library_is_killed(
             }
         }
     }
+    ask(0, "sys/seal", json!({})).await.unwrap();
+    eventually("a sealed node has no session with the HSM", Duration::from_secs(30), async || {
+        let left: Vec<_> = cluster.nodes.iter().flat_map(|node| workers(node.pid())).collect();
+        if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+    })
+    .await;
     for node in &cluster.nodes {
         assert!(!node.trace().contains(PIN) && !node.trace().contains(WRONG_PIN), "a trace repeats the PIN");
     }

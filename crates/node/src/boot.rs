@@ -342,7 +342,7 @@ async fn start_and_serve(config: Config, signals: Signals) -> Result<(), RunErro
     let leading = (node_info.leading().clone(), node_info::Elections::of(node_info.metrics()));
     tasks.spawn(node_info::follow(leading, raft.clone(), node_id, Arc::clone(&clock), stop.clone()));
 
-    tasks.spawn(end_following(barrier.clone(), traces.monitor(), stop.clone()));
+    tasks.spawn(end_sessions(barrier.clone(), traces.monitor(), Arc::clone(&node_info), stop.clone()));
     if !config.storage.scrub_interval.is_zero() {
         let scrubber = Scrubber {
             interval: config.storage.scrub_interval,
@@ -482,8 +482,8 @@ impl Reloadable<'_> {
     }
 }
 
-/// Who follows the traces was let in by an open node: that ends with the seal, and when the node stops.
-async fn end_following(barrier: Barrier, monitor: Monitor, stop: CancellationToken) {
+/// Ends the sessions of an open node when it is sealed: of those who follow its traces, and its own with HSMs.
+async fn end_sessions(barrier: Barrier, monitor: Monitor, node_info: Arc<NodeInfo>, stop: CancellationToken) {
     let mut open = barrier.watch_open();
     loop {
         tokio::select! {
@@ -492,6 +492,7 @@ async fn end_following(barrier: Barrier, monitor: Monitor, stop: CancellationTok
         }
         if !*open.borrow_and_update() {
             monitor.close();
+            node_info.log_out_of_hsms();
         }
     }
     monitor.close();

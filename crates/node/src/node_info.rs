@@ -148,6 +148,11 @@ impl NodeInfo {
         }
     }
 
+    /// Ends this node's sessions for the keys in HSMs.
+    pub(crate) fn log_out_of_hsms(&self) {
+        self.outbound.log_out_of_hsms();
+    }
+
     /// The same, with the traces that may be followed.
     pub(crate) fn with_monitor(self, monitor: Monitor) -> NodeInfo {
         NodeInfo { monitor, ..self }

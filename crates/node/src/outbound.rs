@@ -89,6 +89,11 @@ impl HttpOutbound {
         HttpOutbound { config: Arc::new(config), client: OnceLock::new(), own_clients: Mutex::default(), hsm_keys: HsmKeys::new(seal_keys) }
     }
 
+    /// Ends this node's sessions for the keys in HSMs.
+    pub(crate) fn log_out_of_hsms(&self) {
+        self.hsm_keys.log_out();
+    }
+
     /// The client that trusts these certificate authorities; empty: the system's.
     fn client(&self, authorities: &str) -> Result<reqwest::Client, CallError> {
         if authorities.is_empty() {

@@ -237,6 +237,34 @@ fn hsm_key(config: &ExternalKeyConfig, revision: Revision, key: &ExternalKey) ->
     }
 }
 
+/// Refuses settings that lead to another key than those before: what was encrypted and signed by its name would be lost.
+async fn check_same_key(scope: &Scope<'_>, name: &str, before: &HsmKey, after: &HsmKey) -> Result<(), Error> {
+    let token = |key: &HsmKey| (key.library.clone(), key.slot, key.token_label.clone(), key.serial.clone());
+    if token(before) == token(after) {
+        return Ok(());
+    }
+    let ask = async |key: &HsmKey, usage: KeyUse<'_>| scope.node.outbound().use_hsm_key(scope.namespace.path.as_str(), key, usage).await;
+    let is_same = async {
+        let (old, new) = (ask(before, KeyUse::Describe).await?, ask(after, KeyUse::Describe).await?);
+        // EXPOSE: public keys, and a ciphertext of nothing secret.
+        if !old.bytes.expose().is_empty() {
+            return Ok(old.bytes.expose() == new.bytes.expose());
+        }
+        let probe = ask(before, KeyUse::Encrypt { associated_data: &[], plaintext: b"probe" }).await?;
+        // EXPOSE: as above.
+        ask(after, KeyUse::Decrypt { associated_data: &[], ciphertext: probe.bytes.expose() }).await.map(|_| true)
+    };
+    let reason = match is_same.await {
+        Ok(true) => return Ok(()),
+        Ok(false) => "its public key differs".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(Error::Invalid(format!(
+        "mounts use {name}, and the new token was not found to have the same key: {reason} (if the old token is gone and the new one is its copy, add \
+         verify=false)"
+    )))
+}
+
 impl ConfigSettings {
     /// The configuration as it is to be. `before`: what stays where nothing is given.
     fn apply(&self, before: ExternalKeyConfig) -> Result<ExternalKeyConfig, Error> {
@@ -272,13 +300,21 @@ impl ConfigSettings {
 
     /// Stores the configuration, after the token has let this node in.
     async fn store(&self, scope: &Scope<'_>, name: &ShortName, before: ExternalKeyConfig, revision: Revision) -> Result<Outcome, Error> {
-        let config = self.apply(before)?;
+        let (record, config) = (configs_folder(&scope.namespace).join(&name.0), self.apply(before)?);
         if self.verify.unwrap_or(true) {
             // No revision: whoever corrects a PIN has it tried.
             let key = hsm_key(&config, Revision(fresh_number(scope)), &ExternalKey::default());
             scope.node.outbound().use_hsm_key(scope.namespace.path.as_str(), &key, KeyUse::LogIn).await?;
+            let (stored, _) = scope.records.view.record(&record)?;
+            let keys = keys_folder(&scope.namespace, &name.0);
+            for key_name in scope.records.view.children(&keys)? {
+                let (key, _) = scope.records.view.record::<ExternalKey>(&keys.join(key_name.as_str()))?;
+                if scope.records.mounts(&scope.namespace)?.iter().any(|mount| key.mounts.contains(&mount.uuid)) {
+                    let (before, after) = (hsm_key(&stored, revision, &key), hsm_key(&config, Revision(fresh_number(scope)), &key));
+                    check_same_key(scope, &format!("{}:{}", name.0, key_name.as_str()), &before, &after).await?;
+                }
+            }
         }
-        let record = configs_folder(&scope.namespace).join(&name.0);
         let mut plan = Plan::new();
         plan.expect(record.clone(), revision);
         plan.put(record, SecretBytes::from(config.encode_to_vec()));
@@ -590,6 +626,7 @@ pub(crate) mod tests {
             let label = key.label.clone().unwrap_or_default();
             self.0.lock().unwrap().push(format!("{namespace}:{}:{pin}:{label}", key.library));
             let bytes = match usage {
+                KeyUse::Decrypt { .. } if key.token_label.as_deref() == Some("other") => return Err(Error::Invalid("another key".into())),
                 KeyUse::Encrypt { plaintext, .. } => plaintext.iter().rev().copied().collect(),
                 KeyUse::Decrypt { ciphertext, .. } => ciphertext.iter().rev().copied().collect(),
                 _ => Vec::new(),
@@ -609,6 +646,38 @@ pub(crate) mod tests {
         write("sys/external-keys/configs/hsm/keys/k/grants/transit", Value::Null).await;
         write("transit/keys/k", json!({ "type": "external-key", "external_key_ref": "hsm:k" })).await;
         (world, hsm)
+    }
+
+    #[tokio::test]
+    async fn a_key_in_an_hsm_belongs_to_one_transit_key_even_after_that_is_deleted() {
+        let (world, _) = granted().await;
+        let write = async |path: &str, body: Value| world.ask(Verb::Write, path, body).await.map_err(|error| error.to_string());
+        let new = json!({ "type": "external-key", "external_key_ref": "hsm:k" });
+        write("sys/external-keys/configs/hsm/keys/own", json!({ "label": "own" })).await.unwrap();
+        write("sys/external-keys/configs/hsm/keys/own/grants/transit", Value::Null).await.unwrap();
+        write("transit/keys/own", json!({ "type": "external-key", "external_key_ref": "hsm:own" })).await.unwrap();
+        assert!(write("transit/keys/own/rotate", json!({ "external_key_ref": "hsm:k" })).await.unwrap_err().contains("belongs to another"));
+
+        write("transit/keys/k/config", json!({ "deletion_allowed": true })).await.unwrap();
+        world.ask(Verb::Delete, "transit/keys/k", Value::Null).await.unwrap();
+        assert!(write("transit/keys/thief", new.clone()).await.unwrap_err().contains("belongs to another"));
+        write("transit/keys/k", new).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn keys_that_are_used_move_only_to_a_token_that_has_the_same() {
+        let (world, _) = granted().await;
+        let write = async |path: &str, body: Value| world.ask(Verb::Write, path, body).await.map_err(|error| error.to_string());
+        let managed = json!({ "library": "l", "token_label": "t", "key_label": "k", "any_mount": true });
+        write("sys/managed-keys/pkcs11/m", managed.clone()).await.unwrap();
+        for (path, mut body) in [("sys/external-keys/configs/hsm", json!({ "lib": "l" })), ("sys/managed-keys/pkcs11/m", managed)] {
+            body["token_label"] = json!("copy");
+            write(path, body.clone()).await.unwrap();
+            body["token_label"] = json!("other");
+            assert!(write(path, body.clone()).await.unwrap_err().contains("the same key: another key"), "{path}");
+            body["verify"] = json!(false);
+            write(path, body).await.unwrap();
+        }
     }
 
     #[tokio::test]

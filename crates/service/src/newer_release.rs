@@ -51,6 +51,7 @@ const RECORDS: &[(&str, &str)] = &[
     ("mount/*/cert-role/*", "CertRole"),
     ("mount/*/config", "KvConfig"),
     ("mount/*/data/**", ""),
+    ("mount/*/external/*", "TransitKeyOwner"),
     ("mount/*/github-config", "GithubConfig"),
     ("mount/*/github-team/*", "GithubMapping"),
     ("mount/*/github-user/*", "GithubMapping"),
@@ -472,6 +473,8 @@ async fn no_field_of_a_newer_release_is_lost_when_this_one_changes_a_record() {
     shared.ask(Verb::Write, "sys/external-keys/configs/hsm/keys/k/grants/transit", json!({})).await;
     let managed = |pin: &str| json!({ "library": "l", "token_label": "t", "key_label": "k", "pin": pin });
     shared.write("sys/managed-keys/pkcs11/m", managed("1"), managed("2")).await;
+    shared.ask(Verb::Write, "transit/keys/hsm", json!({ "type": "external-key", "external_key_ref": "hsm:k" })).await;
+    shared.ask(Verb::Write, "transit/keys/hsm/rotate", json!({ "external_key_ref": "hsm:k" })).await;
     shared.write("transit/config/keys", json!({ "disable_upsert": true }), json!({ "disable_upsert": false })).await;
     shared.ask(Verb::Write, "transit/keys/k", json!({})).await;
     shared.ask(Verb::Write, "transit/keys/k/config", json!({ "deletion_allowed": true })).await;

@@ -93,6 +93,7 @@ struct Policy {
     min_encryption_version: i64,
     latest_version: i64,
     archive_version: i64,
+    /// The number of the archive's first entry.
     archive_min_version: i64,
     min_available_version: i64,
     deletion_allowed: bool,
@@ -337,6 +338,7 @@ impl Operation for Backup {
             min_encryption_version: settings.min_encryption_version.into(),
             latest_version: settings.latest_version.into(),
             archive_version: settings.latest_version.into(),
+            archive_min_version: settings.min_available_version.into(),
             min_available_version: settings.min_available_version.into(),
             deletion_allowed: settings.deletion_allowed,
             convergent_version: if settings.convergent { -1 } else { 0 },

@@ -16,6 +16,7 @@ use crate::batch::{Batch, Inputs, PartialStatus};
 use crate::encoding::{decode, decode_context, split_version, versioned};
 use crate::invalid;
 use crate::key::{FoundVersion, Key, version_record};
+use crate::key_type::KeyType;
 use crate::keys::NewKey;
 use crate::version::{self, Content, Uses};
 
@@ -266,7 +267,7 @@ impl Encrypt {
         let new =
             NewKey { kind, parameter_set: "", derived: has_context, convergent, auto_rotate_period: Default::default(), key_bytes: None };
         let (kind, settings) = new.check()?;
-        if !kind.encrypts() {
+        if !matches!(kind, KeyType::Cipher(_)) {
             return invalid(format!("key type {} not supported for this operation", kind.name().0));
         }
         let first = version::generate(context, kind, 0)?;

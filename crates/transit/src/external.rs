@@ -1,8 +1,10 @@
 //! Keys in an HSM: this engine knows their references and public halves, and has the HSM do the rest.
 
-use backend::{Context, Error, KeyUse, SignatureScheme, parameter_group};
+use backend::{Context, Error, KeyUse, SignatureScheme, parameter_group, put};
+use barrier::{Name, Plan};
 use crypto::SecretBytes;
-use proto::stored::TransitKeyVersion;
+use proto::stored::{TransitKeyOwner, TransitKeyVersion};
+use types::Revision;
 
 use crate::ecdsa::{Marshaling, to_asn1};
 use crate::invalid;
@@ -46,6 +48,22 @@ pub(crate) struct ExternalVersion {
     signs_only: bool,
     /// The public half: what needs no secret needs no HSM.
     pub(crate) public: Option<KeyVersion>,
+}
+
+/// Plans that the key in the HSM belongs to the transit key `name`, for good. Policies name transit keys: whoever may create one under another name must
+/// not get at a key in the HSM by that, not even after the first was deleted.
+pub(crate) fn claim(context: &Context<'_>, name: &str, version: &TransitKeyVersion, plan: &mut Plan) -> Result<(), Error> {
+    let reference = &version.external_key_ref;
+    let record = Name::of(["external", reference]);
+    let (owner, revision) = context.view.record::<TransitKeyOwner>(&record)?;
+    if revision != Revision::ABSENT && owner.name != name {
+        return invalid(format!(
+            "{reference} belongs to another key of this mount (use that key, or give the key in the HSM a second name)"
+        ));
+    }
+    plan.expect(record.clone(), revision);
+    put(plan, record, &TransitKeyOwner { name: name.to_owned(), ..owner });
+    Ok(())
 }
 
 /// A further version of a key, which must be of the same kind: whoever encrypts must not get a key that signs.

@@ -167,7 +167,10 @@ impl Key {
 
     /// Plans a further version, which is the latest then. The key as it will be.
     pub(crate) fn add_version(&self, mut settings: TransitKey, version: TransitKeyVersion, plan: &mut Plan) -> Result<Key, Error> {
-        settings.latest_version = settings.latest_version.checked_add(1).ok_or(Error::Internal)?;
+        settings.latest_version = settings
+            .latest_version
+            .checked_add(1)
+            .ok_or_else(|| Error::Invalid("this key has no version numbers left (create another key)".into()))?;
         put(plan, version_record(&self.name, settings.latest_version), &version);
         let version = KeyVersion::new(self.kind, settings.latest_version, version).ok_or(Error::Internal)?;
         Ok(Key { new_version: Some(Arc::new(version)), ..self.with(plan, settings) })

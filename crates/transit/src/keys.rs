@@ -296,12 +296,16 @@ impl Operation for Create {
         settings.exportable = self.exportable.unwrap_or_default();
         settings.plaintext_backup_allowed = self.allow_plaintext_backup.unwrap_or_default();
         check_external(kind, &settings)?;
+        let mut plan = Plan::new();
         let first = match kind {
-            KeyType::External => external::new_version(context, self.hsm_key.reference()?).await?,
+            KeyType::External => {
+                let first = external::new_version(context, self.hsm_key.reference()?).await?;
+                external::claim(context, &self.name, &first, &mut plan)?;
+                first
+            }
             _ if self.hsm_key.reference()?.is_some() => return invalid(NOT_EXTERNAL),
             _ => version::generate(context, kind, settings.key_bytes)?,
         };
-        let mut plan = Plan::new();
         let (key, jobs) = Key::create(context, &self.name, settings, first, &mut plan)?;
         Ok(Outcome { jobs, ..changed(context, plan, &key)? })
     }
@@ -401,6 +405,7 @@ impl Operation for Rotate {
         if key.kind == KeyType::External {
             key.check_not_deleted()?;
             let version = external::next_version(context, key.kind_in_use(context)?, self.hsm_key.reference()?).await?;
+            external::claim(context, &self.name, &version, &mut plan)?;
             let key = key.add_version((*key.settings).clone(), version, &mut plan)?;
             return changed(context, plan, &key);
         }

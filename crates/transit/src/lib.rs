@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `keys/<name>` | protobuf `conclave.stored.v1.TransitKey`: settings |
 //! | `versions/<name>/<number>` | `TransitKeyVersion`: the key itself |
+//! | `external/<reference>` | `TransitKeyOwner`: whose a key in an HSM is |
 //! | `wrapping-key` | `TransitKeyVersion`: RSA-4096, for keys that are imported |
 //! | `settings` | `TransitSettings` |
 //!
@@ -51,7 +52,7 @@ pub struct Transit;
 
 const URL_ALGORITHM: Field =
     Field::required("url_algorithm", FieldKind::Text, "The hash function. It takes precedence over that in the body.");
-const URL_MAC_LENGTH: Field = Field::required("url_mac_length", FieldKind::Integer, "Bytes of the CMAC, 1 to 16.");
+const URL_MAC_LENGTH: Field = Field::required("url_mac_length", FieldKind::Integer, "Bytes of the CMAC, 8 to 16.");
 const DATA_KEY_KIND: Field =
     Field::required("kind", FieldKind::Text, "plaintext: the key is also returned as it is; wrapped: only encrypted.");
 const EXPORT_KIND: Field =

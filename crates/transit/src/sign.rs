@@ -114,7 +114,7 @@ request! {
         path name: String,
         path url_mac_length: Option<String>,
         group input: Authenticated,
-        /// Bytes of the CMAC, 1 to 16. 16 by default.
+        /// Bytes of the CMAC, 8 to 16. 16 by default.
         body mac_length: Option<u64>,
         /// The version of the key. By default the latest.
         body key_version: Option<i64>,
@@ -244,7 +244,15 @@ impl Operation for Sign {
                 let bytes = input_of(&input.input, is_batch, "missing input")?;
                 let version = key.version_for(context, self.key_version, "signing")?.version;
                 let signature = match version.external() {
-                    Some(external) => Signature { bytes: external.sign(context, &bytes, options).await?, public_key: None },
+                    Some(external) => {
+                        let signature = external.sign(context, &bytes, options).await?;
+                        if !version.verify(&key.settings, &[], &bytes, &signature, options)? {
+                            return Err(Error::Failed(
+                                "the HSM has signed with another key than this version's (was it replaced there?)".into(),
+                            ));
+                        }
+                        Signature { bytes: signature, public_key: None }
+                    }
                     None => version.sign(&key.settings, context.rng, &derivation_of(&input.context)?, &bytes, options)?,
                 };
                 let public_key = signature.public_key.map(|key| STANDARD.encode(key));
@@ -425,8 +433,9 @@ fn cmac_length(url: Option<&str>, body: Option<u64>) -> Result<usize, Error> {
         None => Ok(body.unwrap_or(16)),
     };
     match asked {
-        Ok(length @ 1..=16) => Ok(length as usize),
-        _ => invalid("the length of a CMAC must be 1 to 16 bytes"),
+        // A shorter one can be guessed (NIST SP 800-38B, appendix A.2).
+        Ok(length @ 8..=16) => Ok(length as usize),
+        _ => invalid("the length of a CMAC must be 8 to 16 bytes"),
     }
 }
 

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use p256::ecdsa::signature::hazmat::PrehashVerifier;
 use p256::pkcs8::DecodePublicKey;
 use prost::Message;
-use proto::stored::{TransitKey, TransitKeyVersion, TransitSettings};
+use proto::stored::{TransitKey, TransitKeyOwner, TransitKeyVersion, TransitSettings};
 use serde_json::{Value, json};
 
 use crate::Transit;
@@ -130,6 +130,7 @@ fn records_of_version_1_are_read_and_written() {
         ("key-v1.bin", key.encode_to_vec()),
         ("key-version-v1.bin", version.encode_to_vec()),
         ("key-version-external-v1.bin", external.encode_to_vec()),
+        ("key-owner-v1.bin", TransitKeyOwner { unknown_fields: None, name: "k".into() }.encode_to_vec()),
         ("settings-v1.bin", settings.encode_to_vec()),
     ] {
         let golden = std::fs::read(format!("{folder}/{name}")).unwrap_or_default();
@@ -406,13 +407,14 @@ fn other_signatures_and_macs_are_verified() {
     create(&mount, "cmac", "aes128-cmac", json!({}));
     let whole = text(&data(&mount, "POST cmac/cmac", json!({ "input": "YQ==" }))["cmac"]);
     assert_eq!(data(&mount, "POST verify/cmac", json!({ "input": "YQ==", "cmac": whole })), json!({ "valid": true }));
-    let short = text(&data(&mount, "POST cmac/cmac/4", json!({ "input": "YQ==" }))["cmac"]);
+    let short = text(&data(&mount, "POST cmac/cmac/8", json!({ "input": "YQ==" }))["cmac"]);
     assert_eq!(
         data(&mount, "POST verify/cmac", json!({ "input": "YQ==", "cmac": short })),
         json!({ "valid": false }),
         "4 bytes are not enough"
     );
-    assert_eq!(data(&mount, "POST verify/cmac/4", json!({ "input": "YQ==", "cmac": short })), json!({ "valid": true }));
+    assert_eq!(data(&mount, "POST verify/cmac/8", json!({ "input": "YQ==", "cmac": short })), json!({ "valid": true }));
+    refused(&mount, "POST verify/cmac", json!({ "input": "YQ==", "cmac": "vault:v1:YQ==", "mac_length": 1 }), "8 to 16 bytes");
 
     for hash in HashFunction::NAMES {
         let hmac = data(&mount, &format!("POST hmac/derived/{hash}"), json!({ "input": "YQ==" }))["hmac"].clone();
@@ -439,6 +441,7 @@ fn settings_of_a_key_keep_their_rules() {
         ("POST keys/b", json!({ "convergent_encryption": true }), "requires derivation"),
         ("POST keys/b", json!({ "type": "rsa-2048", "derived": true }), "not supported for keys of type rsa-2048"),
         ("POST keys/b", json!({ "auto_rotate_period": "59m" }), "at least an hour"),
+        ("POST encrypt/b", json!({ "type": "rsa-4096", "plaintext": "" }), "not supported for this operation"),
         ("POST keys/b", json!({ "key_size": 32 }), "key_size is not valid"),
         ("POST keys/b", json!({ "type": "hmac", "key_size": 31 }), "invalid key_size 31"),
         ("POST keys/a/config", json!({ "min_decryption_version": 3 }), "latest key version is 2"),
@@ -488,6 +491,22 @@ fn keys_move_to_another_mount_whole() {
     for backup in ["%", "YQ==", "e30="] {
         refused(&to, "POST restore", json!({ "backup": backup }), "backup: ");
     }
+}
+
+#[test]
+fn the_backup_of_a_trimmed_key_says_where_its_archive_begins() {
+    let mount = mount();
+    create(&mount, "a", "aes256-gcm96", json!({ "exportable": true, "allow_plaintext_backup": true }));
+    for _ in 2..=4 {
+        data(&mount, "POST keys/a/rotate", json!({}));
+    }
+    data(&mount, "POST keys/a/config", json!({ "min_decryption_version": 3, "min_encryption_version": 3 }));
+    data(&mount, "POST keys/a/trim", json!({ "min_available_version": 2 }));
+    let backup = text(&data(&mount, "GET backup/a", Value::Null)["backup"]);
+    let backup: Value = serde_json::from_slice(&STANDARD.decode(backup).unwrap()).unwrap();
+    // OpenBao finds version N at the index N - archive_min_version.
+    assert_eq!(backup["policy"]["archive_min_version"], 2);
+    assert_eq!(backup["archived_keys"]["keys"][4 - 2]["key"], backup["policy"]["keys"]["4"]["key"]);
 }
 
 #[test]

@@ -28,6 +28,8 @@ const CALL_MAX: Duration = Duration::from_secs(15);
 const FRESH_WORKERS_MAX: u32 = 6;
 /// The pause before the second one; it doubles each time.
 const FRESH_PAUSE: Duration = Duration::from_millis(50);
+/// By so much a ciphertext of AES-GCM is longer than its text.
+const NONCE_AND_TAG_BYTES: usize = 12 + 16;
 
 /// The keys in HSMs that this node uses for requests.
 pub struct HsmKeys {
@@ -89,6 +91,14 @@ impl HsmKeys {
             Some(Outcome::Refused | Outcome::KeyMissing) => Err(Error::Invalid(format!("the HSM: {text}"))),
             Some(Outcome::Unavailable) => Err(Error::Unavailable(format!("the HSM is not available: {text}"))),
             Some(Outcome::Unknown) | None => Err(Error::Unavailable("the HSM's worker is of another release (restart the node)".into())),
+        }
+    }
+
+    /// Ends the workers that wait for requests, and so their sessions.
+    pub fn log_out(&self) {
+        for token in self.tokens.lock().unwrap_or_else(PoisonError::into_inner).values() {
+            // A worker ends when its connection is closed.
+            token.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
         }
     }
 
@@ -220,7 +230,8 @@ fn request(library: &Path, key: &HsmKey, usage: KeyUse<'_>) -> Result<Request, E
         KeyUse::Decrypt { associated_data, ciphertext } => (Call::Decrypt, associated_data, ciphertext),
         KeyUse::Sign { input, .. } => (Call::Sign, &[][..], input),
     };
-    if payload.len().max(associated_data.len()) > PAYLOAD_BYTES_MAX {
+    let added = if call == Call::Decrypt { NONCE_AND_TAG_BYTES } else { 0 };
+    if payload.len().saturating_sub(added).max(associated_data.len()) > PAYLOAD_BYTES_MAX {
         let text = format!("a key in an HSM takes at most {PAYLOAD_BYTES_MAX} bytes (encrypt a data key, and the data with it)");
         return Err(Error::Invalid(text));
     }

@@ -12,7 +12,7 @@ use proto::stored::ManagedKey;
 use serde_json::json;
 use types::Revision;
 
-use super::{ConfigSettings, KeySettings, PLUGIN, REDACTED, ShortName, fresh_number, hsm_key};
+use super::{ConfigSettings, KeySettings, PLUGIN, REDACTED, ShortName, check_same_key, fresh_number, hsm_key};
 use crate::mount::Mount;
 use crate::namespace::Namespace;
 use crate::outcome::{Scope, ServiceContext, SystemRoute, delete, list, read, write};
@@ -59,6 +59,8 @@ request! {
         body any_mount: Option<bool>,
         /// Only false: create the key with the vendor's tool.
         body allow_generate_key: Option<bool>,
+        /// Whether the key is looked for in the HSM first. True by default.
+        body verify: Option<bool>,
     }
 
     /// Forgets a key that no mount may use. It stays in the HSM.
@@ -95,9 +97,13 @@ pub(super) fn find_allowed(records: &Records, namespace: &Namespace, mount_uuid:
     Ok(managed.config.zip(managed.key).filter(|_| may_use).map(|(config, key)| hsm_key(&config, revision, &key)))
 }
 
+fn is_used(scope: &Scope<'_>, name: &str, key: &ManagedKey) -> Result<bool, Error> {
+    Ok(key.key.is_some() && scope.records.mounts(&scope.namespace)?.iter().any(|mount| is_allowed(key, name, mount)))
+}
+
 /// Refuses to let go of a stored key while a mount may use it: what was encrypted and signed by its name would be lost.
 fn check_unused(scope: &Scope<'_>, name: &str, key: &ManagedKey) -> Result<(), Error> {
-    if key.key.is_some() && scope.records.mounts(&scope.namespace)?.iter().any(|mount| is_allowed(key, name, mount)) {
+    if is_used(scope, name, key)? {
         return Err(Error::Invalid(format!(
             "mounts may use the managed key {name}, perhaps for old versions of their keys: first set any_mount to false, and remove it from their \
              allowed_managed_keys (give another key a name of its own, and rotate to it)"
@@ -190,12 +196,18 @@ impl Operation<ServiceContext> for WriteKey {
             check_unused(scope, &self.name.0, &before)?;
         }
         let key_types = key_types_of(&managed.mechanism)?;
-        let (config, key) = managed.config.as_ref().zip(managed.key.as_ref()).expect("both were just set");
+        let in_hsm = |managed: &ManagedKey, revision| Some(hsm_key(managed.config.as_ref()?, revision, managed.key.as_ref()?));
         // No revision, so that a corrected PIN is tried.
-        let key = hsm_key(config, Revision(fresh_number(scope)), key);
-        let found = scope.node.outbound().use_hsm_key(scope.namespace.path.as_str(), &key, KeyUse::Describe).await?;
-        if !found.kind.starts_with(key_types) {
-            return Err(Error::in_field("mechanism", &format!("does not fit the key, which is of the type {}", found.kind)));
+        if let Some(key) = in_hsm(&managed, Revision(fresh_number(scope))).filter(|_| self.verify.unwrap_or(true)) {
+            let found = scope.node.outbound().use_hsm_key(scope.namespace.path.as_str(), &key, KeyUse::Describe).await?;
+            if !found.kind.starts_with(key_types) {
+                return Err(Error::in_field("mechanism", &format!("does not fit the key, which is of the type {}", found.kind)));
+            }
+            if let Some(old) = in_hsm(&before, revision)
+                && is_used(scope, &self.name.0, &before)?
+            {
+                check_same_key(scope, &self.name.0, &old, &key).await?;
+            }
         }
         let mut plan = Plan::new();
         plan.expect(record.clone(), revision);
