@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use client::Error;
+use client::{Error, Method};
 use serde_json::json;
 use tests::{Cluster, Disk, eventually, fields, pass_over};
 
@@ -91,6 +91,52 @@ async fn full_disks_stop_writes_only_and_room_brings_them_back() {
         let read = cluster.client_at(at).kv("secret").get("app").await.unwrap();
         assert_eq!(read.data.unwrap().expose()["x"], json!("after"));
     }
+    cluster.assert_sound();
+    drop(cluster);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_little_space_old_values_are_still_removed_and_a_snapshot_that_does_not_fit_waits() {
+    let mounts = tempfile::tempdir().unwrap();
+    let Some(disk) = disk(mounts.path().join("0")) else { return };
+    let mut cluster =
+        Cluster::builder().nodes(1).storage("snapshot_interval = \"3s\"").data_dir(0, &disk.folder().join("data")).open().await;
+    let client = cluster.client();
+    client.request(Method::Post, "sys/mounts/kv").body(&json!({ "type": "kv" })).send().await.unwrap();
+    let value = json!({ "x": "x".repeat(500_000) });
+    let write = async |name: &str| client.request(Method::Put, &format!("kv/{name}")).body(&value).send().await.map(drop);
+    let table_bytes = || {
+        let files = fs::read_dir(disk.folder().join("data/table")).unwrap().flatten();
+        files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum::<u64>()
+    };
+
+    // Writes go on with 64 MiB.
+    disk.fill_but(100 << 20);
+    for round in 0..3 {
+        for name in 0..8 {
+            write(&name.to_string()).await.unwrap_or_else(|error| panic!("round {round}: {error}"));
+        }
+        // Until a flush has written them.
+        tokio::time::sleep(Duration::from_millis(1200)).await;
+    }
+    let is_small = async || Some(table_bytes()).filter(|bytes| *bytes < 6 << 20).ok_or_else(table_bytes);
+    eventually("the table holds each value once", 6 * NOTICE_MAX, is_small).await;
+
+    // Again, if the snapshot was made before the disk was full.
+    let is_said = async || cluster.nodes[0].trace().contains("a snapshot does not fit").then_some(()).ok_or("not yet");
+    eventually("the node says that a snapshot waits", 12 * NOTICE_MAX, async || {
+        disk.free();
+        for name in 0..5 {
+            eventually("a write is taken", NOTICE_MAX, async || write(&name.to_string()).await).await;
+        }
+        disk.fill_but(25 << 20);
+        tokio::time::sleep(Duration::from_secs(7)).await;
+        is_said().await
+    })
+    .await;
+    client.request(Method::Get, "kv/0").send().await.unwrap();
+    disk.free();
+    eventually("a write is taken", NOTICE_MAX, async || write("0").await).await;
     cluster.assert_sound();
     drop(cluster);
 }

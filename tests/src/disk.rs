@@ -128,7 +128,8 @@ impl Disk {
         self.fill_but(RESERVE_BYTES / 2);
     }
 
-    fn fill_but(&self, left: u64) {
+    /// Leaves at most `left` bytes free.
+    pub fn fill_but(&self, left: u64) {
         let mut file = OpenOptions::new().create(true).append(true).open(self.ballast()).expect("a file can be made");
         for size in [1 << 20, 1 << 12, 1] {
             let zeroes = vec![0; size];

@@ -137,6 +137,16 @@ pub enum RunError {
     /// The table of an earlier release cannot be replaced.
     #[error("replace the table of an earlier release (table.redb)")]
     Conversion(#[source] io::Error),
+    /// The table of an earlier release is rebuilt from the snapshot, and there is no good one.
+    #[error(
+        "{} has the table of an earlier release (table.redb), and no intact snapshot to convert it from; no table was changed (start the earlier release, \
+         which writes a new snapshot, and upgrade again; if you were going back and it did not start, remove table.redb)",
+        folder.display()
+    )]
+    NoSnapshotToConvert {
+        /// The data folder.
+        folder: PathBuf,
+    },
     /// The first membership cannot be written.
     #[error("cluster.member")]
     Begin(#[from] raft::BeginError),

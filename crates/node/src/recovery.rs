@@ -98,7 +98,7 @@ pub(crate) fn open(config: &Config, data_dir: &DataDir) -> Result<State, RunErro
     let log = Log::open(data_dir.disk(), &data_dir.log(), options)?;
     let snapshots = SnapshotStore::open(data_dir.disk(), &data_dir.snapshots())?;
     let table = match data_dir.has_redb_table().map_err(RunError::Conversion)? {
-        true => convert_table(config, data_dir, &snapshots)?,
+        true => convert_table(config, data_dir, &log.0, &snapshots)?,
         false => crate::boot::open_table(config, data_dir)?,
     };
     Ok(State { log, table, snapshots })
@@ -106,12 +106,17 @@ pub(crate) fn open(config: &Config, data_dir: &DataDir) -> Result<State, RunErro
 
 /// Makes the table of a folder that an earlier release has used. It begins as the snapshot, and Raft applies the log to it.
 ///
-/// The redb file is not read. It stays until Raft has started, so the earlier release can still use the folder if snapshot and log are not enough.
-fn convert_table(config: &Config, data_dir: &DataDir, snapshots: &SnapshotStore) -> Result<Arc<dyn Table>, RunError> {
+/// The redb file is not read, and stays until Raft has started. If snapshot and log are not enough, no table is touched: either may be the only copy.
+fn convert_table(config: &Config, data_dir: &DataDir, log: &Log, snapshots: &SnapshotStore) -> Result<Arc<dyn Table>, RunError> {
+    let snapshot = snapshots.reader()?;
+    let snapshot_end = snapshot.as_ref().and_then(|snapshot| snapshot.applied().position);
+    if log.bounds().purged.map(|position| position.index) > snapshot_end.map(|position| position.index) {
+        return Err(RunError::NoSnapshotToConvert { folder: data_dir.path().to_owned() });
+    }
     tracing::info!("the table has the format of an earlier release: rebuilding it from snapshot and log");
     LsmTable::remove(&*data_dir.disk(), &data_dir.table()).map_err(RunError::Conversion)?;
     let table = crate::boot::open_table(config, data_dir)?;
-    if let Some(mut snapshot) = snapshots.reader()? {
+    if let Some(mut snapshot) = snapshot {
         table.replace(&mut snapshot).map_err(|error| RunError::Table(error.into()))?;
     }
     Ok(table)

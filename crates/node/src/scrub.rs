@@ -24,6 +24,8 @@ use crate::peers::Peering;
 const BYTES_PER_SECOND: u64 = 32 << 20;
 /// The first pass begins so long after the start, or after the interval, if that is shorter: a start reads all but snapshots by itself.
 const FIRST_AFTER: Duration = Duration::from_secs(600);
+/// How often the table is asked whether it has found damage.
+const DAMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a leader that gives up what it has waits for another to lead.
 const STEP_DOWN_MAX: Duration = Duration::from_secs(3);
 
@@ -43,16 +45,29 @@ type Faults = Vec<(String, bool)>;
 impl Scrubber {
     /// Scrubs until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let mut pause = self.interval.min(FIRST_AFTER);
+        let (mut pause, mut is_damage_known) = (self.interval.min(FIRST_AFTER), false);
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
+                // Damage that the last pass has left as it is starts no other.
+                () = self.found_damage(), if !is_damage_known => {}
             }
             pause = self.interval;
             // A node that is being fed has nothing at rest yet.
-            if self.raft.takes_part() && self.pass().await.is_none() {
+            if self.raft.takes_part() {
+                let Some(()) = self.pass().await else { return };
+                is_damage_known = self.raft.has_found_damage();
+            }
+        }
+    }
+
+    /// Waits until a read or a merge has found damage in the table.
+    async fn found_damage(&self) {
+        loop {
+            tokio::time::sleep(DAMAGE_CHECK_INTERVAL).await;
+            if self.raft.has_found_damage() {
                 return;
             }
         }

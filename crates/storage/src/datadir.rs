@@ -427,7 +427,11 @@ fn clear_scratch(disk: &dyn Disk, data_folder: &Path) -> io::Result<()> {
     if !disk.exists(&scratch)? {
         return Ok(());
     }
-    disk.list(&scratch)?.iter().try_for_each(|name| crate::LsmTable::remove(disk, &scratch.join(name)))
+    disk.list(&scratch)?.iter().try_for_each(|name| match crate::LsmTable::remove(disk, &scratch.join(name)) {
+        // A file that somebody else has put there.
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(()),
+        removed => removed,
+    })
 }
 
 /// Where in a data folder the node keeps what it shows to its peers.

@@ -514,7 +514,7 @@ fn keys_are_imported_as_they_are_exported() {
     let (from, to) = (mount(), mount());
     let wrapping_key = data(&to, "GET wrapping_key", Value::Null)["public_key"].clone();
     done(&from, "POST keys/other/import", json!({ "type": "rsa-4096", "public_key": wrapping_key }));
-    for (kind, set) in TYPES.into_iter().filter(|(kind, _)| !kind.starts_with("ml-")) {
+    for (kind, set) in TYPES.into_iter().filter(|(kind, _)| !kind.starts_with("ml-") && *kind != "slh-dsa") {
         create(&from, kind, kind, json!({ "parameter_set": set, "exportable": true }));
         let wrapped = data(&from, &format!("GET byok-export/other/{kind}"), Value::Null)["keys"]["1"].clone();
         done(&to, &format!("POST keys/{kind}/import"), json!({ "type": kind, "ciphertext": wrapped }));

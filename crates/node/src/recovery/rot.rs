@@ -265,6 +265,36 @@ fn note(node: &Node) {
     }
 }
 
+#[test]
+fn the_table_of_an_earlier_release_is_replaced_only_if_snapshot_and_log_hold_everything() {
+    run(&Trace::default(), async {
+        let (bases, _) = build().await;
+        let (base, redb) = (&bases[0], Path::new(FOLDER).join("table.redb"));
+        let is_in = |path: &Path, folder: &str| path.starts_with(Path::new(FOLDER).join(folder));
+        let mut old = base.files.clone();
+        old.insert(redb.clone(), b"never read".to_vec());
+
+        let disk = disk_of(&old);
+        let node = Node::open(&config(false), &disk, false).await.unwrap();
+        assert!(node.held().cells == base.held.cells && disk.content(&redb).is_none());
+        node.stop().await;
+
+        let mut flipped = old.clone();
+        let (_, snapshot) = flipped.iter_mut().find(|(path, _)| is_in(path, "snapshots")).unwrap();
+        let middle = snapshot.len() / 2;
+        snapshot[middle] ^= 1;
+        old.retain(|path, _| !is_in(path, "snapshots"));
+        for (damaged, has_peers) in [(&old, false), (&old, true), (&flipped, false), (&flipped, true)] {
+            let disk = disk_of(damaged);
+            let refused = Node::open(&config(has_peers), &disk, false).await.err().unwrap();
+            assert!(matches!(refused, RunError::NoSnapshotToConvert { .. }), "{}", chain(&refused));
+            for (path, content) in damaged.iter().filter(|(path, _)| is_in(path, "table") || **path == redb) {
+                assert!(disk.content(path).as_ref() == Some(content), "{}", path.display());
+            }
+        }
+    });
+}
+
 /// What became of a file.
 #[derive(Debug)]
 enum Damage {

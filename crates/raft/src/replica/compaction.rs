@@ -26,12 +26,14 @@ const TABLE_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A log of fewer bytes than this is not purged.
 pub const LOG_BYTES_MIN: u64 = 2 << 20;
-/// A log of so many bytes, and of [`LOG_GROWTH_MAX`] times what the table holds, is purged at once and not only at the interval.
+/// A log of so many bytes, and of twice what the table holds, is purged at once and not only at the interval.
 pub const LOG_BYTES_PRESSING: u64 = 64 << 20;
 /// The expansion factor of Ongaro, "Consensus: Bridging Theory and Practice", section 5.1.2.
 const LOG_GROWTH_MAX: u64 = 2;
 /// While the node takes writes, snapshots at the interval copy at most so many bytes a second on average.
 const SNAPSHOT_BYTES_PER_SECOND: u64 = 2 << 20;
+/// Lengths, revisions and checksums add at most this fraction to the bytes that a snapshot holds.
+const SNAPSHOT_FRAMING_SHARE: u64 = 4;
 /// The log may reach this fraction of the table's bytes before it is purged at the interval.
 const LOG_SHARE: u64 = 8;
 /// The fraction of that size which a purge keeps, for followers that lag.
@@ -40,8 +42,8 @@ const KEPT_SHARE: u64 = 4;
 const IDLE_CHECKS: u32 = 5;
 /// The pause after a merge that failed.
 const MERGE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// Free space that a merge leaves on the disk.
-const MERGE_RESERVE_BYTES: u64 = 2 * DISK_RESERVE_BYTES;
+/// Free space that a merge or a snapshot leaves on the disk. Less than that at which writes stop: these two are what makes space again.
+const COMPACTION_RESERVE_BYTES: u64 = DISK_RESERVE_BYTES / 2;
 
 /// When a node makes snapshots and what it keeps of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,7 +133,7 @@ impl Compactor {
     pub(crate) async fn compact_log(self, limits: Compaction) {
         let mut checked_at = Instant::now();
         let mut snapshot_at = Instant::now();
-        let mut applied_before = None;
+        let (mut applied_before, mut lacks_space) = (None, false);
         while self.tasks.sleep(limits.interval.min(CHECK_INTERVAL)).await {
             let at_interval = checked_at.elapsed() >= limits.interval;
             if at_interval {
@@ -146,7 +148,14 @@ impl Compactor {
             let purge = purgeable.filter(|_| at_interval || sizes.log >= LOG_BYTES_PRESSING);
             // A log that is about to be purged presses no more.
             let log = if purge.is_some() && !is_routine { 0 } else { sizes.log };
-            if entries > 0 && is_snapshot_due(entries, log, sizes.live, &limits, is_routine) {
+            let is_due = entries > 0 && is_snapshot_due(entries, log, sizes.live, &limits, is_routine);
+            // Raft ends if it cannot write a snapshot.
+            if is_due && self.space_bytes() < sizes.live + sizes.live / SNAPSHOT_FRAMING_SHARE {
+                if !std::mem::replace(&mut lacks_space, true) {
+                    tracing::error!(needed_bytes = sizes.live, "a snapshot does not fit on the disk: the log grows until there is space");
+                }
+            } else if is_due {
+                lacks_space = false;
                 snapshot_at = Instant::now();
                 // Raft has ended: so does the node.
                 if self.raft.trigger().snapshot().await.is_err() {
@@ -159,6 +168,11 @@ impl Compactor {
                 return;
             }
         }
+    }
+
+    /// How much a merge or a snapshot may write.
+    fn space_bytes(&self) -> u64 {
+        self.folder.free_bytes().unwrap_or(0).saturating_sub(COMPACTION_RESERVE_BYTES)
     }
 
     fn progress(&self) -> Progress {
@@ -174,8 +188,7 @@ impl Compactor {
         while self.tasks.sleep(pause).await {
             let applied = self.replica.table.applied().position;
             quiet_checks = if std::mem::replace(&mut applied_before, applied) == applied { quiet_checks.saturating_add(1) } else { 0 };
-            let space_bytes = self.folder.free_bytes().unwrap_or(0).saturating_sub(MERGE_RESERVE_BYTES);
-            let options = CompactOptions { is_idle: quiet_checks >= IDLE_CHECKS, space_bytes };
+            let options = CompactOptions { is_idle: quiet_checks >= IDLE_CHECKS, space_bytes: self.space_bytes() };
             // Closing the table ends a merge.
             let Some(Some(merged)) = self.tasks.until_stop(self.on_table(move |table| table.compact(options))).await else { return };
             pause = match merged {

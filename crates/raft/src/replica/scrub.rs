@@ -153,6 +153,11 @@ impl Replica {
 }
 
 impl Raft {
+    /// Whether the table has found damage while it was used: a [`Raft::scrub`] should not wait for its time then.
+    pub fn has_found_damage(&self) -> bool {
+        self.core.replica.table.has_found_damage()
+    }
+
     /// Reads log, snapshot and table, at most `bytes_per_second` (`None`: without a limit), and repairs what can be repaired while the node runs.
     /// Returns `None` if the node stops before the end.
     ///

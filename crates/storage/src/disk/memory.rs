@@ -448,7 +448,10 @@ impl Disk for MemoryDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
-        if !matches!(state.names.get(path), Some(Node::File(_))) {
+        if state.dir_exists(path) {
+            return Err(io::ErrorKind::IsADirectory.into());
+        }
+        if !state.names.contains_key(path) {
             return Err(not_found(path));
         }
         state.strike(FaultPoint::Dir)?;

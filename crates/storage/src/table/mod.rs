@@ -188,6 +188,11 @@ pub trait Table: Send + Sync + 'static {
         false
     }
 
+    /// Whether a read or a merge has found damage in the table's files. A [`Table::scrub`] says where.
+    fn has_found_damage(&self) -> bool {
+        false
+    }
+
     /// Up to where a power loss takes nothing: the log may be purged through it. A volatile table answers the last snapshot
     /// it was told of.
     fn durable(&self) -> Option<Position>;

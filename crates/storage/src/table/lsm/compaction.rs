@@ -48,7 +48,11 @@ impl LsmTable {
     pub(super) fn limit_runs(&self, files: &mut Files) -> Result<(), CompactError> {
         let runs = &files.flushed.runs;
         let waiting: Vec<_> = runs.iter().map(|run| run.info).take_while(|run| Some(run.number) != files.merging).collect();
-        let Some(count) = policy::choose_by_size(&waiting, u64::MAX).filter(|_| waiting.len() >= WAITING_RUNS_MAX) else { return Ok(()) };
+        if waiting.len() < WAITING_RUNS_MAX {
+            return Ok(());
+        }
+        // The other half is for the log.
+        let Some(count) = policy::choose_by_size(&waiting, self.folder.free_bytes() / 2) else { return Ok(()) };
         let inputs = runs[..count].to_vec();
         if let Some(output) = self.write_merged(&inputs, count == runs.len())? {
             self.install_merged(files, &inputs, output)?;

@@ -83,6 +83,11 @@ impl TableFolder {
         disk.sync_dir(path)
     }
 
+    /// Free space on the disk; 0 if that is not known.
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.disk.free_bytes(&self.path).unwrap_or(0)
+    }
+
     pub(super) fn create_run(&self) -> Result<RunWriter, FileError> {
         RunWriter::create(&self.disk, &self.path, self.next_number.fetch_add(1, Ordering::Relaxed))
     }

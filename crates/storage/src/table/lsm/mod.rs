@@ -363,6 +363,10 @@ impl Table for LsmTable {
         self.current().is_ok_and(|view| view.active.bytes() >= MEMTABLE_BYTES_MAX)
     }
 
+    fn has_found_damage(&self) -> bool {
+        self.published().view.runs.iter().any(|run| run.has_bad_block())
+    }
+
     fn durable(&self) -> Option<Position> {
         self.published().durable
     }

@@ -18,10 +18,14 @@ const IDLE_GARBAGE_SHARE: u64 = 10;
 
 /// How many of the newest runs to merge now, if any. `live_bytes`: the content that all `runs` add up to.
 pub(super) fn choose(runs: &[RunInfo], live_bytes: u64, options: CompactOptions) -> Option<usize> {
-    let garbage = runs.iter().map(|run| run.content_bytes).sum::<u64>().saturating_sub(live_bytes);
+    let content_bytes = runs.iter().map(|run| run.content_bytes).sum::<u64>();
+    let garbage = content_bytes.saturating_sub(live_bytes);
     let tolerated = GARBAGE_BYTES_MIN + if options.is_idle { live_bytes / IDLE_GARBAGE_SHARE } else { live_bytes };
-    let all_fit = runs.iter().map(RunInfo::file_bytes).sum::<u64>() <= options.space_bytes;
-    if garbage > tolerated && all_fit { Some(runs.len()) } else { choose_by_size(runs, options.space_bytes) }
+    // A merge of all runs writes only what is live. Filters and indexes take about the same share as now.
+    let file_bytes = runs.iter().map(RunInfo::file_bytes).sum::<u64>();
+    let merged_bytes = (u128::from(file_bytes) * u128::from(live_bytes)).checked_div(content_bytes.into()).unwrap_or(0);
+    let fits = merged_bytes <= options.space_bytes.into();
+    if garbage > tolerated && fits { Some(runs.len()) } else { choose_by_size(runs, options.space_bytes) }
 }
 
 /// How many of the newest runs have outgrown the oldest of them, if any have: the most that fit into `space_bytes`.
@@ -60,7 +64,10 @@ mod tests {
             (&[20, 100], 100, false, 999, None),
             (&[20, 100], 100, true, 999, Some(2)),
             (&[20, 100], 50, false, 999, Some(2)),
-            (&[2, 2, 2, 2, 2, 2, 100], 10, false, 50, Some(6)),
+            // It needs space for what is live, however much garbage there is.
+            (&[2, 2, 2, 2, 2, 2, 100], 10, false, 11, Some(7)),
+            (&[2, 2, 2, 2, 2, 2, 100], 40, false, 30, Some(6)),
+            (&[20, 100], 0, false, 0, Some(2)),
         ] {
             let runs: Vec<_> = sizes.iter().map(|size| run(size * MIB)).collect();
             assert_eq!(choose(&runs, live * MIB, CompactOptions { is_idle, space_bytes: space * MIB }), want, "{sizes:?} for {live}");

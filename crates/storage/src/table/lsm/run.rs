@@ -9,6 +9,7 @@ use std::io;
 use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use types::Revision;
@@ -51,6 +52,7 @@ pub(super) struct Run {
     file: Arc<dyn DiskFile>,
     index: BlockIndex,
     filter: Filter,
+    has_bad_block: AtomicBool,
 }
 
 impl Run {
@@ -69,7 +71,7 @@ impl Run {
     pub(super) fn new(info: RunInfo, path: PathBuf, file: Arc<dyn DiskFile>, mut tail: Bytes) -> Result<Run, FileError> {
         let index = BlockIndex::decode(tail.split_to(info.index_bytes as usize), 0..info.blocks_bytes);
         match index.zip(Filter::decode(tail)) {
-            Some((index, filter)) => Ok(Run { info, path, file, index, filter }),
+            Some((index, filter)) => Ok(Run { info, path, file, index, filter, has_bad_block: AtomicBool::new(false) }),
             None => Err(FileError::corrupt(&path, "its index or filter is malformed")),
         }
     }
@@ -144,7 +146,13 @@ impl Run {
         entries.ok_or_else(|| self.corrupt_block(offset))
     }
 
+    /// Whether any read has found a damaged block.
+    pub(super) fn has_bad_block(&self) -> bool {
+        self.has_bad_block.load(Relaxed)
+    }
+
     fn corrupt_block(&self, offset: u64) -> FileError {
+        self.has_bad_block.store(true, Relaxed);
         FileError::corrupt(&self.path, format!("the block at byte {offset} is not as it was written"))
     }
 }

@@ -413,7 +413,9 @@ fn a_merge_does_not_copy_damage() {
     let table = table_in_use(&disk, 6);
     let path = table.files().flushed.runs[3].path.clone();
     disk.open(&path, OpenMode::Write).unwrap().write_at(b"rot", 30).unwrap();
+    assert!(!table.has_found_damage());
     assert!(matches!(table.compact(BUSY), Err(CompactError::Read(error)) if error.is_damage()));
+    assert!(table.has_found_damage());
     assert_eq!(disk.list(folder()).unwrap().len(), 7);
 }
 
