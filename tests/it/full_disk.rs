@@ -99,8 +99,9 @@ async fn full_disks_stop_writes_only_and_room_brings_them_back() {
 async fn with_little_space_old_values_are_still_removed_and_a_snapshot_that_does_not_fit_waits() {
     let mounts = tempfile::tempdir().unwrap();
     let Some(disk) = disk(mounts.path().join("0")) else { return };
+    // The leader writes an entry at each interval, and a table is idle only after five seconds without one.
     let mut cluster =
-        Cluster::builder().nodes(1).storage("snapshot_interval = \"3s\"").data_dir(0, &disk.folder().join("data")).open().await;
+        Cluster::builder().nodes(1).storage("snapshot_interval = \"10s\"").data_dir(0, &disk.folder().join("data")).open().await;
     let client = cluster.client();
     client.request(Method::Post, "sys/mounts/kv").body(&json!({ "type": "kv" })).send().await.unwrap();
     let value = json!({ "x": "x".repeat(500_000) });
@@ -130,7 +131,10 @@ async fn with_little_space_old_values_are_still_removed_and_a_snapshot_that_does
             eventually("a write is taken", NOTICE_MAX, async || write(&name.to_string()).await).await;
         }
         disk.fill_but(25 << 20);
-        tokio::time::sleep(Duration::from_secs(7)).await;
+        let until = Instant::now() + Duration::from_secs(25);
+        while is_said().await.is_err() && Instant::now() < until {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
         is_said().await
     })
     .await;
