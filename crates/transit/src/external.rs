@@ -50,8 +50,10 @@ pub(crate) struct ExternalVersion {
     pub(crate) public: Option<KeyVersion>,
 }
 
-/// Plans that the key in the HSM belongs to the transit key `name`, for good. Policies name transit keys: whoever may create one under another name must
-/// not get at a key in the HSM by that, not even after the first was deleted.
+/// Records the transit key `name` as the permanent owner of the HSM key. Fails if another transit key owns it.
+///
+/// Policies match the names of transit keys. Without an owner, a caller could create a key under a permitted name and use any HSM key of the mount.
+/// The record stays after the transit key is deleted, because its ciphertexts may still exist.
 pub(crate) fn claim(context: &Context<'_>, name: &str, version: &TransitKeyVersion, plan: &mut Plan) -> Result<(), Error> {
     let reference = &version.external_key_ref;
     let record = Name::of(["external", reference]);
