@@ -9,9 +9,11 @@ mod round;
 mod votes;
 
 use std::fs;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt;
 use round::{Failure, ROUNDS, keep_versions, rounds};
 use rustix::process::Resource;
 use serde_json::json;
@@ -277,28 +279,34 @@ async fn torn_writes() {
 }
 
 /// F15, the positive control: disks that do not sync lose writes when power goes, and these tests must see it.
+///
+/// Raft promises nothing on such disks. A node that kept an entry which the others lost may end, and then no client gets the answer that would
+/// show the loss. Such a round does not count, and the next one has a new cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn lying_disks_are_caught() {
-    const CUTS_MAX: u64 = 20;
+    const CUTS_MAX: u64 = 8;
     if let Err(why) = Strace::is_there() {
         return pass_over(&why);
     }
-    let Some((mut cluster, disks, _folder)) = on_disks().await else { return };
-    keep_versions(&cluster).await;
     for round in 0..CUTS_MAX {
+        let Some((mut cluster, disks, _folder)) = on_disks().await else { return };
+        keep_versions(&cluster).await;
         let mut strike = async |cluster: &mut Cluster, dice: &mut Dice| {
             let liars: Vec<Strace> = cluster.nodes.iter().map(|node| Strace::syncs(node.pid(), "retval=0")).collect();
             sleep(millis(dice, 300, 600)).await;
             cut(cluster, &disks, &[0, 1, 2]);
             drop(liars);
         };
-        match round::one(&mut cluster, round, &mut strike).await {
-            Ok(_) => {}
-            Err(Failure::Violation(what)) => return println!("caught in round {round}: {what}"),
-            Err(silence) => panic!("round {round}: a loss is to be told, and not only felt: {silence}"),
+        let outcome = AssertUnwindSafe(round::one(&mut cluster, round, &mut strike)).catch_unwind().await;
+        // Before its disks.
+        drop(cluster);
+        match outcome {
+            Ok(Err(Failure::Violation(what))) => return println!("caught in round {round}: {what}"),
+            Ok(Ok(_)) => println!("round {round}: nothing was lost"),
+            Ok(Err(Failure::Silence(_))) | Err(_) => println!("round {round}: the cluster did not recover"),
         }
     }
-    panic!("{CUTS_MAX} times power went, of nodes that had not synced, and nothing was missed");
+    panic!("power was cut {CUTS_MAX} times at nodes that had not synced, and no checker saw a loss");
 }
 
 /// F16: the leader is cut off from the others; clients still reach it.
