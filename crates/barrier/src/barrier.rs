@@ -9,6 +9,7 @@ use std::time::Duration;
 use crypto::{Quorum, Rng};
 use proto::peer;
 use raft::{ChangeError, HealthPolicy, MemberChange, MembersView, Raft, ReadError, watch};
+use storage::TableView;
 use storage::batch::EncodeError;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -406,23 +407,28 @@ impl Barrier {
 
     /// The newest records, or this node's own when there is no leader to ask.
     pub(crate) async fn records(&self) -> Result<Option<Records>, RecordError> {
-        Ok(self.look_up_records().await?.0)
+        Ok(self.look_up_records(self.inner.raft.read()).await?.0)
     }
 
     /// The records by which a share is recognised.
+    ///
+    /// A seal that had no quorum may still be in this node's log. It has to take effect first, or it would undo the ceremony that follows it.
     pub(crate) async fn records_for_share(&self) -> Result<Records, ShareError> {
-        let (records, are_newest) = self.look_up_records().await?;
+        let (records, are_newest) = self.look_up_records(self.inner.raft.read_after_pending()).await?;
         records.ok_or(if are_newest { ShareError::NotInitialized } else { ShareError::NoRecordsYet })
     }
 
-    /// As [`Barrier::records`], and whether there can be no newer ones.
-    async fn look_up_records(&self) -> Result<(Option<Records>, bool), RecordError> {
+    /// As [`Barrier::records`], by `read`, and whether there can be no newer ones.
+    async fn look_up_records(
+        &self,
+        read: impl Future<Output = Result<Arc<dyn TableView>, ReadError>>,
+    ) -> Result<(Option<Records>, bool), RecordError> {
         let raft = &self.inner.raft;
         if raft.status().members.is_empty() {
             // There is nobody to ask: this node belongs to no cluster yet, or is still finding out what it has lost.
             return Ok((self.records_here()?, raft.takes_part()));
         }
-        match raft.read().await {
+        match read.await {
             Ok(table) => Ok((records::read(&*table)?, true)),
             Err(_) => Ok((self.records_here()?, false)),
         }

@@ -74,6 +74,20 @@ impl Raft {
         self.local()
     }
 
+    /// Like [`Raft::read`], and waits for the entries of this node's log that are not committed yet, up to [`LEADER_WAIT_MAX`] more.
+    ///
+    /// A write whose caller gave up for lack of a quorum stays in the log. It takes effect a moment after the quorum is back, which may be after
+    /// the first read.
+    pub async fn read_after_pending(&self) -> Result<Arc<dyn TableView>, ReadError> {
+        self.read().await?;
+        let last = self.core.cluster.metrics().last_log_index;
+        if let Some(last) = last {
+            // If it takes too long, the view is still as good as that of any read.
+            self.core.cluster.wait_applied(Index(last), Instant::now() + LEADER_WAIT_MAX).await;
+        }
+        self.local()
+    }
+
     /// A view that holds every write acknowledged more than `staleness_max` ago, and an upper limit of its age. Uses this node's table, without a
     /// message to any other node, if that is known to be fresh enough; otherwise reads like [`Raft::read`], and the age is zero.
     ///

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crypto::Share;
 use raft::Timing;
 use sim::client::{Client, Outcome};
 use sim::cluster::Cluster;
@@ -127,4 +128,33 @@ fn a_cluster_of_slow_disks_replaces_its_leader_if_it_is_patient() {
         println!("another led after {:?}", crashed.elapsed());
         cluster.stop().await.expect("all ends");
     });
+}
+
+/// A seal without a quorum stays in the leader's log. When the followers are back, they confirm the leader before they have that entry.
+#[test]
+fn a_seal_that_is_committed_late_does_not_undo_the_next_ceremony() {
+    for pause_ms in [0, 100, 300, 600, 1_000, 1_500] {
+        simulated(async {
+            let mut cluster = serving(199, [None, Some(200), Some(200)], Timing::patient(8)).await;
+            for follower in [1, 2] {
+                cluster.crash(follower).await.expect("its tasks end");
+            }
+            cluster.seal(0).await;
+            for follower in [1, 2] {
+                cluster.restart(follower).await.expect("it starts");
+            }
+            sleep(Duration::from_millis(pause_ms)).await;
+            let barrier = cluster.nodes[0].life().expect("it runs").barrier.clone();
+            for share in cluster.shares() {
+                barrier.enter_share(Share::from_bytes(&share).expect("it is a share"), false).await.expect("it is accepted");
+                if !barrier.is_sealed() {
+                    break;
+                }
+            }
+            sleep(Duration::from_secs(10)).await;
+            assert!(cluster.nodes.iter().filter_map(Node::life).all(|life| !life.barrier.is_sealed()), "after {pause_ms} ms");
+            drop(barrier);
+            cluster.stop().await.expect("all ends");
+        });
+    }
 }
