@@ -90,8 +90,11 @@ fn run(arguments: Arguments) -> Result<(), Fault> {
 }
 
 fn server_runtime() -> Result<Runtime, Fault> {
+    /// Tasks that a busy worker runs before it looks at its sockets and timers. With tokio's 61, new requests would come between the stages of those
+    /// under way (ADR 52).
+    const EVENT_INTERVAL: u32 = 255;
     // What requests have left on a worker's stack (a token in the block of a hash, say) is gone when the worker rests.
-    node::build_runtime(Builder::new_multi_thread().on_thread_park(crypto::wipe_resting_stack))
+    node::build_runtime(Builder::new_multi_thread().event_interval(EVENT_INTERVAL).on_thread_park(crypto::wipe_resting_stack))
         .map_err(|error| Fault::local(format!("start threads: {error}")))
 }
 

@@ -6,6 +6,7 @@
 //! relies on it must verify it. The certificate of a proxy is not that of the clients whose requests it passes on.
 
 mod activity;
+mod detach;
 mod ending;
 mod files;
 mod origin;
@@ -52,6 +53,7 @@ use crate::node_info::NodeInfo;
 use crate::room::Room;
 
 use activity::Activity;
+use detach::detach_head;
 use ending::EndAll;
 use origin::Origin;
 use unread::Unread;
@@ -330,6 +332,9 @@ async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     let websocket = Arc::new(Mutex::new(None));
     let upgraded = Arc::clone(&websocket);
     let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
+        if request.version() < http::Version::HTTP_2 {
+            detach_head(&mut request);
+        }
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
         let upgraded = Arc::clone(&upgraded);
         // Over HTTP/2, a request that is not read ends alone. Who asks before sending a body (`Expect`) need not send it.

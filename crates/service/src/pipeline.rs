@@ -155,7 +155,7 @@ impl Service {
     pub async fn handle(&self, request: Request) -> Response {
         let began = Instant::now();
         let _entered = self.stages.enter();
-        self.stages.next().await;
+        self.stages.gather().await;
         let (mut warnings, mut learned) = (Vec::new(), Learned::default());
         let (id, verb) = (request.id, request.verb);
         let outcome = self.try_handle(request, Control::Wait, &mut warnings, &mut learned).await;
@@ -244,6 +244,7 @@ impl Service {
         learned.mount = place.route.as_ref().map(|route| Arc::clone(&route.mount));
         learned.is_open = place.is_open(request);
         self.check_quotas(&records, request, caller.as_deref(), &place, &audit, learned).await?;
+        self.stages.next().await;
         let mut permitted = self.permit(request, caller.as_ref(), &place, &records);
         if caller.is_none() && request.token.is_some() && permitted.is_err() && place.takes_a_wrapped_answer() {
             permitted = Err(Error::Invalid(wrapping::INVALID.into()));

@@ -6,7 +6,9 @@
 //!
 //! Always: a request waits only for work that is ready to run, never for a timer or for requests to come. A request that is alone does not wait.
 
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 
 /// Counts the requests in the pipeline.
 #[derive(Default)]
@@ -21,11 +23,29 @@ impl Stages {
         Entered(self)
     }
 
-    /// Ends a stage: other requests that are ready run first.
-    pub(super) async fn next(&self) {
-        if self.0.load(Ordering::Relaxed) > 1 {
+    /// Before the first stage: the runtime looks for further requests on its sockets, and they are read first.
+    pub(super) async fn gather(&self) {
+        if self.has_others() {
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Ends a stage: other requests that are ready run first. Unlike [`Stages::gather`], it lets in no new ones, which would be in another stage.
+    pub(super) async fn next(&self) {
+        let mut gives_way = self.has_others();
+        poll_fn(|context| {
+            if !std::mem::take(&mut gives_way) {
+                return Poll::Ready(());
+            }
+            // A task that wakes itself goes to the end of its worker's queue.
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+    }
+
+    fn has_others(&self) -> bool {
+        self.0.load(Ordering::Relaxed) > 1
     }
 }
 
@@ -45,11 +65,11 @@ mod tests {
     async fn a_request_gives_way_only_while_there_is_another() {
         let stages = Stages::default();
         let _first = stages.enter();
-        assert!(stages.next().now_or_never().is_some());
+        assert!(stages.gather().now_or_never().is_some() && stages.next().now_or_never().is_some());
         let second = stages.enter();
-        assert!(stages.next().now_or_never().is_none());
+        assert!(stages.gather().now_or_never().is_none() && stages.next().now_or_never().is_none());
         stages.next().await;
         drop(second);
-        assert!(stages.next().now_or_never().is_some());
+        assert!(stages.gather().now_or_never().is_some() && stages.next().now_or_never().is_some());
     }
 }
