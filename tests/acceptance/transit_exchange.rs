@@ -10,7 +10,7 @@ use crate::subject::Subject;
 const TEXT: &str = "dGV4dA==";
 
 /// The types that both have, and what they are for.
-const TYPES: [(&str, &str); 12] = [
+const TYPES: [(&str, &str); 14] = [
     ("aes256-gcm96", "encrypt"),
     ("aes128-gcm96", "encrypt"),
     ("chacha20-poly1305", "encrypt"),
@@ -21,6 +21,8 @@ const TYPES: [(&str, &str); 12] = [
     ("ecdsa-p384", "sign"),
     ("ecdsa-p521", "sign"),
     ("ed25519", "sign"),
+    ("mldsa-44", "sign"),
+    ("mldsa-87", "sign"),
     ("hmac", "hmac"),
     ("aes256-gcm96", "derived"),
 ];

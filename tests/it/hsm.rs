@@ -237,6 +237,25 @@ async fn a_wrong_pin_is_tried_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pin_is_typed_when_the_node_starts() {
+    let Some(hsm) = SoftHsm::start() else { return };
+    hsm.create_token("conclave");
+    let from_file = hsm.seal("conclave", "root-1", "");
+    let mut cluster = hsm.lay_out(1, &from_file);
+    cluster.start().await;
+    cluster.init().await;
+    await_open(&cluster).await;
+    cluster.kill_all();
+    cluster.reconfigure(&[0], &from_file.replace(&format!("file://{}", hsm.pin_file().display()), "prompt://"));
+    let server = tests::Command::new("server -config").arg(cluster.nodes[0].config_file()).env("SOFTHSM2_CONF", hsm.config);
+    let mut terminal = server.at_terminal(200);
+    terminal.wait_for("PIN of the seal \"conclave\"");
+    terminal.type_line(PIN);
+    terminal.wait_for("unsealed");
+    assert!(!terminal.shown().contains(PIN), "the screen shows the PIN");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn seals_migrate_to_an_hsm_to_a_new_key_to_a_second_hsm_and_back() {
     let Some(hsm) = SoftHsm::start() else { return };
     let keys = tempfile::tempdir().unwrap();
@@ -257,7 +276,18 @@ async fn seals_migrate_to_an_hsm_to_a_new_key_to_a_second_hsm_and_back() {
     restart_all(&mut cluster).await;
     await_open(&cluster).await;
 
-    // A new key: whoever is unsealed by the old one has it wrap the root key.
+    // A new key: whoever is unsealed by the old one has it wrap the root key. Another seal in the configuration is not added with it.
+    let other = hsm.seal("two", "root-1", "priority = 2");
+    cluster.reconfigure(&[0], &(hsm.seal("one", "root-2", "priority = 1") + &other));
+    let before = cluster.nodes[0].trace().len() as u64;
+    restart_all(&mut cluster).await;
+    eventually("the new key has wrapped the root key", OPEN_MAX, async || {
+        if cluster.nodes[0].trace_after(before).contains("the seals are changed") { Ok(()) } else { Err(cluster.nodes[0].tail()) }
+    })
+    .await;
+    cluster.reconfigure(&[0], &other);
+    restart_all(&mut cluster).await;
+    await_trace(&cluster, 0, "has not wrapped the root key yet (unseal with -migrate adds it) kind=\"pkcs11\" id=\"two\"").await;
     cluster.reconfigure(&[0], &hsm.seal("one", "root-2", ""));
     restart_all(&mut cluster).await;
     await_open(&cluster).await;
@@ -511,6 +541,9 @@ async fn transit_keys_in_an_hsm_sign_and_encrypt_though_their_library_is_killed(
             }
         }
     }
+    // Also a worker that does not end by itself.
+    let stopped = workers(cluster.nodes[0].pid()).into_iter().max_by_key(|pid| age(*pid)).unwrap();
+    rustix::process::kill_process(rustix::process::Pid::from_raw(stopped as i32).unwrap(), rustix::process::Signal::STOP).unwrap();
     ask(0, "sys/seal", json!({})).await.unwrap();
     eventually("a sealed node has no session with the HSM", Duration::from_secs(30), async || {
         let left: Vec<_> = cluster.nodes.iter().flat_map(|node| workers(node.pid())).collect();

@@ -33,6 +33,14 @@ async fn every_node_encrypts_signs_and_decrypts() {
     let verified = transit(1).verify_all("signer", &[(b"a", a), (b"a", b)]).await.unwrap();
     assert_eq!(verified, [Ok(true), Ok(false)]);
     assert!(transit(2).encrypt("none/such", b"").await.is_err());
+
+    // The command line shows the results of a batch of which a part has failed.
+    let command = tests::Command::new("write -format=json transit/encrypt/plain -");
+    let command = command.to(&cluster.nodes[0].api_address(), &cluster.keys().root_token);
+    let shown =
+        tokio::task::block_in_place(|| command.stdin(r#"{"batch_input":[{"plaintext":"aGk="},{"plaintext":"!"}]}"#).run().expect_code(2));
+    let results = &shown.json()["data"]["batch_results"];
+    assert!(results[0]["ciphertext"].is_string() && results[1]["error"].is_string(), "{results}");
 }
 
 /// As a program in another language would, by the calls of `/proto`.

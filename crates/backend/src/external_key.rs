@@ -19,8 +19,8 @@ pub struct HsmKey {
     pub serial: Option<String>,
     /// `None`: the token has a keypad of its own.
     pub pin: Option<Zeroizing<Vec<u8>>>,
-    /// Another one whenever somebody has written the settings: a PIN that the token has refused is tried again only then.
-    pub revision: u64,
+    /// How new these settings are.
+    pub revisions: HsmRevisions,
     /// `CKA_LABEL` of the key.
     pub label: Option<String>,
     /// `CKA_ID` of the key.
@@ -29,6 +29,15 @@ pub struct HsmKey {
     pub oaep_hash: String,
     /// Whether the token encrypts with an RSA key's public half, too.
     pub disable_software_encryption: bool,
+}
+
+/// Decides whether a PIN that a token has refused is tried again: only with settings that were written after the refusal.
+#[derive(Debug, Clone, Copy)]
+pub struct HsmRevisions {
+    /// At which the settings were written; `u64::MAX` while they are being written.
+    pub settings: u64,
+    /// Of the state that the request sees.
+    pub state: u64,
 }
 
 /// What a key is to do. Confidential: no `Debug`.

@@ -45,7 +45,7 @@ pub use compute::compute;
 pub use credential::{Credential, Issuer, IssuerContext};
 pub use error::Error;
 pub use event::{ChangeEvent, WrittenRecord};
-pub use external_key::{ExternalKeys, HsmKey, KeyAnswer, KeyUse, SignatureScheme};
+pub use external_key::{ExternalKeys, HsmKey, HsmRevisions, KeyAnswer, KeyUse, SignatureScheme};
 pub use managed::{ManagedSecrets, Manager, Reader, SecretChange, SecretStatus, SecretStore, SecretWrite};
 pub use memory::Memory;
 pub use mount::MountSettings;

@@ -131,7 +131,7 @@ impl Barrier {
         }
         // A seal, or a key of a seal, that follows the one before it needs no ceremony.
         if (self.inner.opening.seals.is_previous(id) || !records.seals.has(seal))
-            && let Err(error) = self.add_missing_seals(root).await
+            && let Err(error) = self.add_successor(root, seal).await
         {
             tracing::error!(%error, "unsealed by the previous key, but the current one has not wrapped the root key yet");
         }
@@ -160,17 +160,18 @@ impl Barrier {
     /// Checks a seal for as long as this node runs. One that refuses is checked as seldom as one that works, and must not try a wrong PIN again.
     async fn watch_health(&self, seal: &dyn Seal) {
         let (kind, id) = (seal.kind(), seal.id());
-        let mut checked_at = tokio::time::Instant::now();
+        // The first check comes soon: a seal that did not unseal this node was not called yet.
+        let mut due = tokio::time::Instant::now();
         loop {
             tokio::time::sleep(HEALTH_RETRY_INTERVAL).await;
             // An unseal or a migration may have found it failing too.
             let known = self.seal_health().into_iter().find(|known| known.id == id);
-            if !known.as_ref().is_some_and(|known| known.may_recover) && checked_at.elapsed() < HEALTH_CHECK_INTERVAL {
+            if !known.as_ref().is_some_and(|known| known.may_recover) && tokio::time::Instant::now() < due {
                 continue;
             }
             let was_healthy = known.is_none_or(|known| known.failing_since.is_none());
             let checked = self.check_seal(seal).await;
-            checked_at = tokio::time::Instant::now();
+            due = tokio::time::Instant::now() + HEALTH_CHECK_INTERVAL;
             self.keep_health(seal, checked.as_ref().err().map(UnsealError::is_temporary));
             match checked {
                 Ok(()) if !was_healthy => tracing::info!(kind, id, "the seal answers again"),

@@ -708,11 +708,10 @@ impl Barrier {
         self.change_seals(root, &configured.current, &configured.disabled).await
     }
 
-    /// Wraps the root key with every seal in this node's configuration that does not wrap it yet. Allowed to whoever has unsealed the cluster with
-    /// an existing seal.
-    pub(crate) async fn add_missing_seals(&self, root: &RootKey) -> Result<(), KeyOperationError> {
+    /// Wraps the root key with the key that follows the one by which `seal` has unsealed this node. Any other seal needs a quorum of shares.
+    pub(crate) async fn add_successor(&self, root: &RootKey, seal: &dyn Seal) -> Result<(), KeyOperationError> {
         loop {
-            let missing = self.inner.opening.seals.missing_in(&self.state().await?.records.seals);
+            let missing = self.inner.opening.seals.successors_missing_in(&self.state().await?.records.seals, seal);
             if missing.is_empty() {
                 return Ok(());
             }
@@ -750,7 +749,7 @@ impl Barrier {
             seals = seals.without(&root.derive_keyring_key(), id);
         }
         self.change(&state, &Plan::new(), state.records.expectations(), vec![seals_write(&seals)]).await?;
-        tracing::info!("the seals are as the configuration says");
+        tracing::info!(added = ?wanted.iter().map(|seal| seal.id()).collect::<Vec<_>>(), removed = ?unwanted, "the seals are changed");
         for seal in wanted {
             self.journal(Entry::new(journal::Act::SealAdded { name: seal.id().to_owned() }).outcome("done, by a migration"));
         }

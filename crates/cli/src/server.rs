@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::{Dev, Server};
 use crate::fault::Fault;
-use crate::output;
+use crate::{input, output};
 
 /// How long a node may take to stop when its parent is gone: nobody is left to kill it.
 const ORPHAN_STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -30,6 +30,11 @@ pub(crate) async fn run(args: &Server) -> Result<(), Fault> {
         }
         let files: Vec<String> = args.config.iter().map(|path| path.display().to_string()).collect();
         return output::emit(&format!("{}: the configuration is right\n", files.join(", ")));
+    }
+    for (seal, prompt) in config.seal.pin_prompts() {
+        let pin = input::secret(&format!("PIN of the seal {seal:?} (not shown): ")).map_err(|fault| fault.during("read the PIN"))?;
+        // EXPOSE: the seal keeps it.
+        prompt.answer(pin.expose().as_bytes());
     }
     let signals = Signals::default();
     let Signals { stop, reload } = signals.clone();

@@ -178,10 +178,15 @@ struct Words<'a>(&'a [String]);
 impl fmt::Display for Words<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, message) in self.0.iter().enumerate() {
-            write!(f, "{}{}", if at == 0 { ": " } else { "; " }, message.trim())?;
+            write!(f, "{}{}", if at == 0 { ": " } else { "; " }, one_line(message))?;
         }
         Ok(())
     }
+}
+
+/// A message without the frame of "1 error occurred", in which Vault's internal errors come.
+fn one_line(message: &str) -> &str {
+    message.strip_prefix("1 error occurred:\n\t* ").unwrap_or(message).trim()
 }
 
 struct Attempts<'a>(&'a [Attempt]);

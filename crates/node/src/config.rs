@@ -36,7 +36,7 @@ pub use join::{JOIN_TOKEN_VARIABLE, JoinConfig, JoinPlace, exposed_join_token};
 pub use life::{FEATURE_LEVEL_RAISE_AFTER_DEFAULT, STALE_READS_MAX_DEFAULT};
 pub use load::read_files;
 pub use proxies::{ForwardedFor, ProxyProtocol};
-pub use seal::{ConfiguredSeal, DisabledSeal, SealConfig};
+pub use seal::{ConfiguredSeal, DisabledSeal, PinPrompt, SealConfig};
 pub use section::{Foreign, Keys, Section};
 pub use types::hcl::NESTING_MAX;
 

@@ -309,11 +309,12 @@ impl Outbound for HttpOutbound {
 
     async fn use_hsm_key(&self, namespace: &str, key: &HsmKey, usage: KeyUse<'_>) -> Result<KeyAnswer, Error> {
         let library = self.config.libraries.get(&key.library).filter(|library| library.file.serves(namespace)).ok_or_else(|| {
-            // Another node may have it.
-            Error::Unavailable(format!(
+            let text = format!(
                 "this node has no kms_library {:?} for this namespace (add it, or the namespace, to the configuration of every node)",
                 key.library
-            ))
+            );
+            // When a key is configured, that is the caller's mistake. Later, another node may have the library.
+            if matches!(usage, KeyUse::LogIn | KeyUse::Describe) { Error::Invalid(text) } else { Error::Unavailable(text) }
         })?;
         if let Some(tokens) = &library.tokens
             && !key.token_label.as_ref().is_some_and(|label| tokens.contains(label))
@@ -324,7 +325,7 @@ impl Outbound for HttpOutbound {
                 key.library
             )));
         }
-        self.hsm_keys.use_key(&library.file.path, key, namespace.is_empty(), usage).await
+        self.hsm_keys.use_key(&library.file.path, namespace, key, usage).await
     }
 }
 

@@ -45,6 +45,8 @@ const PROGRAM: &str = "/proc/self/exe";
 const WORKER_COMMAND: &str = "pkcs11-worker";
 /// How long a worker that has answered may take to close its session. After that, it is left to end itself.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
+/// Much longer than a worker takes to end by itself.
+const KILL_AFTER: Duration = Duration::from_secs(3);
 
 /// Which token. At least one is given, and the token must fit all that are.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -203,13 +205,34 @@ enum WorkerError {
 /// A process with a vendor's library. Dropped, it ends itself soon, whatever its library does.
 struct Worker {
     stream: UnixStream,
-    child: Child,
+    process: Process,
+}
+
+/// A child that is killed if it has not ended [`KILL_AFTER`] after this was dropped: it is stopped, or its library has taken all of it down.
+struct Process(Option<Child>);
+
+impl Process {
+    fn child(&mut self) -> &mut Child {
+        self.0.as_mut().expect("it is taken only by the drop")
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let (Some(mut child), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) else { return };
+        // Nobody joins this task: it ends by itself, and must outlive the request or the seal that has dropped the worker.
+        runtime.spawn(async move {
+            if tokio::time::timeout(KILL_AFTER, child.wait()).await.is_err() {
+                let _ = child.start_kill();
+            }
+        });
+    }
 }
 
 impl Worker {
     fn start() -> Result<Worker, WorkerError> {
         let (stream, child) = start_worker().map_err(WorkerError::Start)?;
-        Ok(Worker { stream, child })
+        Ok(Worker { stream, process: Process(Some(child)) })
     }
 
     async fn ask(&mut self, request: &Request) -> Result<Answer, WorkerError> {
@@ -220,7 +243,7 @@ impl Worker {
             Ok(Some(frame)) => message::decode::<Answer>(&frame).ok_or(WorkerError::Malformed),
             Ok(None) => Err(WorkerError::Malformed),
             Err(_) => {
-                let status = tokio::time::timeout(CLOSE_MAX, self.child.wait()).await;
+                let status = tokio::time::timeout(CLOSE_MAX, self.process.child().wait()).await;
                 Err(WorkerError::Ended(
                     status.map_or_else(|_| "it hangs".into(), |ended| ended.map_or_else(|e| e.to_string(), |s| s.to_string())),
                 ))
@@ -231,7 +254,7 @@ impl Worker {
     /// Lets it close its session.
     async fn close(mut self) {
         let _ = self.stream.shutdown().await;
-        let _ = tokio::time::timeout(CLOSE_MAX, self.child.wait()).await;
+        let _ = tokio::time::timeout(CLOSE_MAX, self.process.child().wait()).await;
     }
 }
 

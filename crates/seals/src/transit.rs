@@ -1,6 +1,6 @@
 //! [`TransitSeal`]: wraps the root key by a key in the transit engine of another cluster, or of an OpenBao or Vault.
 //!
-//! Always: the token is read for each call. Its period is renewed with each check of the seal's health, so that it outlives an idle cluster.
+//! Always: the token is read for each call. Its period is renewed when it unseals a node, and with each check of the seal's health, so that it outlives an idle cluster.
 //! Knows nothing of how that cluster is unsealed: it must not need this one.
 
 use std::path::PathBuf;
@@ -21,6 +21,8 @@ use crate::{SealFailure, SecretSource};
 const KIND: &str = "transit";
 /// Ends before the barrier's own limit, so that the error says what did not answer.
 const CALL_MAX: Duration = Duration::from_secs(12);
+/// How long an unseal waits for the renewal of the token.
+const RENEWAL_MAX: Duration = Duration::from_secs(2);
 
 /// Where the key is. Nothing here is secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,6 +134,19 @@ impl TransitSeal {
         BASE64.decode(plaintext.as_bytes()).map(Zeroizing::new).map_err(|_| MISMATCH)
     }
 
+    async fn renew_token(&self, client: &Client) -> Result<(), SealError> {
+        if self.settings.disable_renewal {
+            return Ok(());
+        }
+        let renewed = client.request(Method::Put, "auth/token/renew-self").body(&serde_json::json!({})).idempotent().send().await;
+        renewed.map(drop).map_err(|error| match error {
+            client::Error::Refused(refusal) => {
+                self.refused(format!("renew the token: {refusal} (create a periodic one, or set disable_renewal = true)"))
+            }
+            error => self.failure(&error),
+        })
+    }
+
     /// A cluster that is sealed, busy or away may answer later; one that refuses needs an operator.
     fn failure(&self, error: &client::Error) -> SealError {
         match error {
@@ -179,22 +194,17 @@ impl Seal for TransitSeal {
     }
 
     async fn unwrap_key(&self, _: ClusterId, wrapped: &WrappedKey) -> Result<RootKey, SealError> {
-        let root = self.decrypt(&self.client()?, wrapped).await?;
+        let client = self.client()?;
+        let root = self.decrypt(&client, wrapped).await?;
+        // The token may be about to expire after the node was down. If this fails, the next check reports it.
+        let _ = tokio::time::timeout(RENEWAL_MAX, self.renew_token(&client)).await;
         RootKey::from_slice(&root).ok_or(SealError::Mismatch("what the transit seal has decrypted is not a root key"))
     }
 
     /// Renews the token, too.
     async fn health(&self, rng: &dyn Rng) -> Result<(), SealError> {
         let client = self.client()?;
-        if !self.settings.disable_renewal {
-            let renewed = client.request(Method::Put, "auth/token/renew-self").body(&serde_json::json!({})).idempotent().send().await;
-            renewed.map_err(|error| match error {
-                client::Error::Refused(refusal) => {
-                    self.refused(format!("renew the token: {refusal} (create a periodic one, or set disable_renewal = true)"))
-                }
-                error => self.failure(&error),
-            })?;
-        }
+        self.renew_token(&client).await?;
         let probe: [u8; 32] = generate_bytes(rng);
         let wrapped = self.encrypt(&client, &probe).await?;
         let is_same = constant_time_eq(&self.decrypt(&client, &wrapped).await?, &probe);

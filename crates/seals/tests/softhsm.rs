@@ -132,7 +132,7 @@ async fn keys_serve_requests(library: &str) {
         token_label: Some("t".into()),
         serial: None,
         pin: Some(Zeroizing::new(PIN.as_bytes().to_vec())),
-        revision: 1,
+        revisions: backend::HsmRevisions { settings: 1, state: 1 },
         label: Some(label.into()),
         id: None,
         oaep_hash: "sha1".into(),
@@ -140,9 +140,30 @@ async fn keys_serve_requests(library: &str) {
     };
     for round in 0..3 {
         for (label, kind) in [("rsa", "rsa-2048"), ("aes", "aes256-gcm96")] {
-            let described = keys.use_key(Path::new(library), &key(label), true, KeyUse::Describe).await;
+            let described = keys.use_key(Path::new(library), "", &key(label), KeyUse::Describe).await;
             let described = described.unwrap_or_else(|error| panic!("round {round}, {label}: {error}"));
             assert_eq!((described.kind.as_str(), described.signs_only), (kind, false));
         }
     }
+
+    // A PIN that was refused at revision 10 is tried again only by settings that were written later, whichever key they are for, and whatever
+    // another namespace does. A library that is not there tells an attempt from a refusal that is remembered.
+    let wrong = |pin: &str, label: &str, settings| HsmKey {
+        pin: Some(Zeroizing::new(pin.as_bytes().to_vec())),
+        revisions: backend::HsmRevisions { settings, state: settings.max(10) },
+        ..key(label)
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let link = folder.path().join("library.so");
+    std::os::unix::fs::symlink(library, &link).unwrap();
+    let error = async |namespace, key: HsmKey| keys.use_key(&link, namespace, &key, KeyUse::Describe).await.err().unwrap().to_string();
+    assert!(error("", wrong("000000", "aes", 1)).await.contains("the PIN is wrong"));
+    drop(folder);
+    for number in 0..70 {
+        error("team/", wrong(&format!("{number}"), "aes", 1)).await;
+    }
+    for (label, settings) in [("rsa", 2), ("aes", 1), ("rsa", 10)] {
+        assert!(error("", wrong("000000", label, settings)).await.contains("the PIN is wrong"), "{label} of revision {settings}");
+    }
+    assert!(error("", wrong("000000", "rsa", 11)).await.contains("load the library"));
 }

@@ -7,7 +7,8 @@ pub(crate) mod managed;
 
 use backend::route::{Field, FieldKind};
 use backend::{
-    Answer, Error, ExternalKeys, HsmKey, KeyAnswer, KeyUse, Operation, Outbound, Outcome, PathParameter, parameter_group, request,
+    Answer, Error, ExternalKeys, HsmKey, HsmRevisions, KeyAnswer, KeyUse, Operation, Outbound, Outcome, PathParameter, parameter_group,
+    request,
 };
 use barrier::{Name, Plan};
 use crypto::{SecretBytes, Zeroizing};
@@ -24,6 +25,8 @@ use crate::records::{Records, of_namespace};
 
 const PLUGIN: &str = "pkcs11";
 const REDACTED: &str = "(redacted)";
+/// Stands for the revision of settings that are being written. It is newer than all, so their PIN is tried also if it was refused before.
+const UNWRITTEN: Revision = Revision(u64::MAX);
 const NAME_BYTES_MAX: usize = 64;
 const OAEP_HASHES: [&str; 4] = ["sha1", "sha256", "sha384", "sha512"];
 
@@ -222,19 +225,19 @@ fn some(text: &str) -> Option<String> {
 }
 
 /// Which key of which token it is.
-fn hsm_key(config: &ExternalKeyConfig, revision: Revision, key: &ExternalKey) -> HsmKey {
-    HsmKey {
+fn hsm_key(records: &Records, config: &ExternalKeyConfig, revision: Revision, key: &ExternalKey) -> Result<HsmKey, Error> {
+    Ok(HsmKey {
         library: config.library.clone(),
         slot: config.slot.parse().ok(),
         token_label: some(&config.token_label),
         serial: some(&config.serial),
         pin: Some(Zeroizing::new(config.pin.clone())).filter(|pin| !pin.is_empty()),
-        revision: revision.0,
+        revisions: HsmRevisions { settings: revision.0, state: records.view.revision()?.0 },
         label: some(&key.label),
         id: Some(key.id.clone()).filter(|id| !id.is_empty()),
         oaep_hash: key.oaep_hash.clone(),
         disable_software_encryption: config.disable_software_encryption,
-    }
+    })
 }
 
 /// Refuses settings that lead to another key than those before: what was encrypted and signed by its name would be lost.
@@ -285,7 +288,8 @@ impl ConfigSettings {
             slot,
             token_label: chosen(&self.token_label, &before.token_label),
             serial: chosen(&self.serial, &before.serial),
-            pin: self.pin.as_ref().map_or_else(|| before.pin.clone(), |pin| pin.as_bytes().to_vec()),
+            // `bao` sends the end of the line that it has read.
+            pin: self.pin.as_ref().map_or_else(|| before.pin.clone(), |pin| pin.trim_end_matches(['\r', '\n']).as_bytes().to_vec()),
             disable_software_encryption: self.disable_software_encryption.unwrap_or(before.disable_software_encryption),
             ..before
         };
@@ -303,14 +307,15 @@ impl ConfigSettings {
         let (record, config) = (configs_folder(&scope.namespace).join(&name.0), self.apply(before)?);
         if self.verify.unwrap_or(true) {
             // No revision: whoever corrects a PIN has it tried.
-            let key = hsm_key(&config, Revision(fresh_number(scope)), &ExternalKey::default());
+            let key = hsm_key(&scope.records, &config, UNWRITTEN, &ExternalKey::default())?;
             scope.node.outbound().use_hsm_key(scope.namespace.path.as_str(), &key, KeyUse::LogIn).await?;
             let (stored, _) = scope.records.view.record(&record)?;
             let keys = keys_folder(&scope.namespace, &name.0);
             for key_name in scope.records.view.children(&keys)? {
                 let (key, _) = scope.records.view.record::<ExternalKey>(&keys.join(key_name.as_str()))?;
                 if scope.records.mounts(&scope.namespace)?.iter().any(|mount| key.mounts.contains(&mount.uuid)) {
-                    let (before, after) = (hsm_key(&stored, revision, &key), hsm_key(&config, Revision(fresh_number(scope)), &key));
+                    let (before, after) =
+                        (hsm_key(&scope.records, &stored, revision, &key)?, hsm_key(&scope.records, &config, UNWRITTEN, &key)?);
                     check_same_key(scope, &format!("{}:{}", name.0, key_name.as_str()), &before, &after).await?;
                 }
             }
@@ -366,7 +371,7 @@ impl KeySettings {
             )));
         }
         if self.verify.unwrap_or(true) {
-            let key = hsm_key(&config, config_revision, &key);
+            let key = hsm_key(&scope.records, &config, config_revision, &key)?;
             scope.node.outbound().use_hsm_key(scope.namespace.path.as_str(), &key, KeyUse::Describe).await?;
         }
         let record = keys_folder(&scope.namespace, &config_name.0).join(&name.0);
@@ -386,11 +391,6 @@ fn shown_id(key: &ExternalKey) -> String {
 /// A key without its settings.
 fn replaced(before: ExternalKey) -> ExternalKey {
     ExternalKey { unknown_fields: before.unknown_fields, mounts: before.mounts, ..ExternalKey::default() }
-}
-
-/// A number that no revision is, and that is another one each time.
-fn fresh_number(scope: &Scope<'_>) -> u64 {
-    u64::from_be_bytes(crypto::rng::generate_bytes(scope.rng)) | (1 << 63)
 }
 
 #[boxed::boxed]
@@ -571,7 +571,7 @@ async fn use_key(
     let unknown = || Error::Invalid(format!("unknown external key reference: {reference} (is the key granted to this mount?)"));
     let is_name = |name: &str| <ShortName as PathParameter>::read("name", name).is_ok() && !name.is_empty();
     let Some((config_name, name)) = reference.split_once(':') else {
-        let key = if is_name(reference) { managed::find_allowed(records, namespace, mount_uuid, reference)? } else { None };
+        let key = if is_name(reference) { managed::find_allowed(records, namespace, mount_uuid, reference, usage)? } else { None };
         let unknown = || Error::Invalid(format!("unknown managed key: {reference} (is it in this mount's allowed_managed_keys?)"));
         return outbound.use_hsm_key(namespace.path.as_str(), &key.ok_or_else(unknown)?, usage).await;
     };
@@ -583,7 +583,7 @@ async fn use_key(
         return Err(unknown());
     }
     let (config, revision) = records.view.record::<ExternalKeyConfig>(&configs_folder(namespace).join(config_name))?;
-    outbound.use_hsm_key(namespace.path.as_str(), &hsm_key(&config, revision, &key), usage).await
+    outbound.use_hsm_key(namespace.path.as_str(), &hsm_key(records, &config, revision, &key)?, usage).await
 }
 
 #[async_trait::async_trait]
@@ -656,12 +656,14 @@ pub(crate) mod tests {
         write("sys/external-keys/configs/hsm/keys/own", json!({ "label": "own" })).await.unwrap();
         write("sys/external-keys/configs/hsm/keys/own/grants/transit", Value::Null).await.unwrap();
         write("transit/keys/own", json!({ "type": "external-key", "external_key_ref": "hsm:own" })).await.unwrap();
-        assert!(write("transit/keys/own/rotate", json!({ "external_key_ref": "hsm:k" })).await.unwrap_err().contains("belongs to another"));
+        assert!(
+            write("transit/keys/own/rotate", json!({ "external_key_ref": "hsm:k" })).await.unwrap_err().contains("was used for a version")
+        );
 
         write("transit/keys/k/config", json!({ "deletion_allowed": true })).await.unwrap();
         world.ask(Verb::Delete, "transit/keys/k", Value::Null).await.unwrap();
-        assert!(write("transit/keys/thief", new.clone()).await.unwrap_err().contains("belongs to another"));
-        write("transit/keys/k", new).await.unwrap();
+        assert!(write("transit/keys/thief", new.clone()).await.unwrap_err().contains("was used for a version"));
+        assert!(write("transit/keys/k", new).await.unwrap_err().contains("was used for a version"));
     }
 
     #[tokio::test]

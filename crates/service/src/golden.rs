@@ -198,8 +198,16 @@ fn records_of_version_1() {
     let key =
         stored::ExternalKey { unknown_fields: None, label: "k".into(), id: vec![10], oaep_hash: "sha1".into(), mounts: vec!["m".into()] };
     golden!("external-key-v1.bin", key.clone());
-    let managed =
-        stored::ManagedKey { unknown_fields: None, config: Some(config), key: Some(key), mechanism: "0x1087".into(), any_mount: true };
+    let managed = stored::ManagedKey {
+        unknown_fields: None,
+        config: Some(config),
+        key: Some(key),
+        mechanism: "0x1087".into(),
+        any_mount: true,
+        usages: vec!["sign".into()],
+        key_bits: 256,
+        curve: "P256".into(),
+    };
     golden!("managed-key-v1.bin", managed);
 
     let token = Some(stored::TokenParameters { policies: vec!["p".into()], ..stored::TokenParameters::default() });

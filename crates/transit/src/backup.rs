@@ -27,7 +27,7 @@ use crate::cipher::CipherType;
 use crate::ecdsa::Curve;
 use crate::encoding::{decode, pem_text};
 use crate::key::{Key, check_name, key_record, schedule, version_record};
-use crate::key_type::KeyType;
+use crate::key_type::{KeyType, MlDsa};
 use crate::keys::auto_rotate_seconds;
 use crate::version::KeyVersion;
 
@@ -64,6 +64,9 @@ const TYPES: &[(i64, KeyType)] = &[
     (9, KeyType::Rsa(3072)),
     (10, KeyType::Hmac),
     (11, KeyType::Cipher(CipherType::XChaCha20Poly1305)),
+    (12, KeyType::MlDsa(MlDsa::MlDsa44)),
+    (13, KeyType::MlDsa(MlDsa::MlDsa65)),
+    (14, KeyType::MlDsa(MlDsa::MlDsa87)),
 ];
 
 #[derive(Serialize, Deserialize)]
@@ -111,7 +114,7 @@ struct Policy {
     #[serde(rename = "AllowImportedKeyRotation")]
     imported_rotation_allowed: bool,
     soft_deleted: bool,
-    /// Of types that only Conclave has: the name and the parameter set.
+    /// Of types that OpenBao does not have by this name: the name and the parameter set.
     #[serde(skip_serializing_if = "Option::is_none")]
     conclave_type: Option<(String, String)>,
 }
@@ -325,7 +328,6 @@ impl Operation for Backup {
         settings.backup_ms = context.now.0;
         settings.backup_version = settings.latest_version;
         let moment = |at: u64, version: u32| (at != 0).then(|| Moment { time: shown_time(Timestamp(at)), version: version.into() });
-        let (name, parameter_set) = key.kind.name();
         let known = TYPES.iter().find(|(_, kind)| *kind == key.kind);
         let mut policy = Policy {
             name: key.name.clone(),
@@ -349,7 +351,8 @@ impl Operation for Backup {
             auto_rotate_period: i64::try_from(Duration::from_secs(settings.auto_rotate_period_s).as_nanos()).unwrap_or_default(),
             imported: settings.imported,
             imported_rotation_allowed: settings.imported_rotation_allowed,
-            conclave_type: known.is_none().then(|| (name.to_owned(), parameter_set.to_owned())),
+            conclave_type: (known.is_none() || !settings.parameter_set.is_empty())
+                .then(|| (settings.r#type.clone(), settings.parameter_set.clone())),
             ..Policy::default()
         };
         let entry = |number: u32| {
@@ -432,7 +435,7 @@ impl Restored {
         }
         // Versions that were not trimmed can be missing all the same.
         let (oldest, min_encryption) = if first > 1 { (first, min_encryption.max(first)) } else { (oldest, min_encryption) };
-        let (name, parameter_set) = kind.name();
+        let (name, parameter_set) = kind.openbao_name().filter(|_| policy.conclave_type.is_none()).map_or(kind.name(), |name| (name, ""));
         let moment = |moment: &Option<Moment>| {
             let Some(moment) = moment else { return (0, 0) };
             let at = moment.time.parse::<jiff::Timestamp>().ok().and_then(|time| u64::try_from(time.as_millisecond()).ok());

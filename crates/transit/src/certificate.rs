@@ -2,6 +2,7 @@
 
 use backend::{Answer, Context, Error, Operation, Outcome, put, request};
 use barrier::Plan;
+use crypto::Rng;
 use proto::stored::TransitKeyVersion;
 use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair};
 use serde_json::json;
@@ -11,7 +12,8 @@ use crate::encoding::pem_text;
 use crate::export::pkcs8_of;
 use crate::invalid;
 use crate::key::{FoundVersion, Key, version_record};
-use crate::key_type::KeyType;
+use crate::key_type::{KeyType, MlDsa};
+use crate::ml_dsa::Message;
 
 /// Certificates of one chain, at most.
 const CHAIN_MAX: usize = 16;
@@ -38,7 +40,7 @@ request! {
 
 fn signing_version(context: &Context<'_>, name: &str, version: Option<i64>) -> Result<(Key, FoundVersion), Error> {
     let key = Key::existing(context, name, &format!("key with provided name '{name}' not found"))?;
-    if !key.kind.signs() || matches!(key.kind, KeyType::MlDsa(_) | KeyType::SlhDsa(_)) {
+    if !key.kind.signs() || matches!(key.kind, KeyType::SlhDsa(_)) {
         return invalid(format!("key type '{}' does not support certificates", key.kind.name().0));
     }
     if key.settings.derived {
@@ -63,17 +65,48 @@ impl Operation for CreateCsr {
                 template.map_err(|error| Error::Invalid(format!("csr: this template cannot be used: {error}")))?.params
             }
         };
-        let pkcs8 = pkcs8_of(key.kind, &found.version.stored)?;
-        let pair = KeyPair::try_from(pkcs8.as_slice()).map_err(|error| Error::internal(&error))?;
-        let csr = params.serialize_request(&pair).map_err(|error| Error::Invalid(format!("could not create the CSR: {error}")))?;
-        Ok(Outcome::data(&json!({ "csr": pem_text("CERTIFICATE REQUEST", csr.der()), "name": key.name, "type": key.kind.name().0 })))
+        let stored = &found.version.stored;
+        let pkcs8 = pkcs8_of(key.kind, stored)?;
+        let csr = match key.kind {
+            KeyType::MlDsa(set) => params.serialize_request(&MlDsaSigner { set, stored, rng: context.rng }),
+            _ => params.serialize_request(&KeyPair::try_from(pkcs8.as_slice()).map_err(|error| Error::internal(&error))?),
+        };
+        let csr = csr.map_err(|error| Error::Invalid(format!("could not create the CSR: {error}")))?;
+        Ok(Outcome::data(&json!({ "csr": pem_text("CERTIFICATE REQUEST", csr.der()), "name": key.name, "type": key.settings.r#type })))
+    }
+}
+
+/// A key of ML-DSA for rcgen, which cannot load one.
+struct MlDsaSigner<'a> {
+    set: MlDsa,
+    stored: &'a TransitKeyVersion,
+    rng: &'a dyn Rng,
+}
+
+impl rcgen::PublicKeyData for MlDsaSigner<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        &self.stored.public_key
+    }
+
+    fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
+        match self.set {
+            MlDsa::MlDsa44 => &rcgen::PKCS_ML_DSA_44,
+            MlDsa::MlDsa65 => &rcgen::PKCS_ML_DSA_65,
+            MlDsa::MlDsa87 => &rcgen::PKCS_ML_DSA_87,
+        }
+    }
+}
+
+impl rcgen::SigningKey for MlDsaSigner<'_> {
+    fn sign(&self, bytes: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
+        self.set.sign(&self.stored.key, self.rng, Message::Plain { bytes, context: &[] }).ok_or(rcgen::Error::RemoteKeyError)
     }
 }
 
 /// The public key in the form in which versions have it.
 fn public_key_of(kind: KeyType, certificate: &X509Certificate<'_>) -> Vec<u8> {
     let info = certificate.public_key();
-    if kind == KeyType::Ed25519 { info.subject_public_key.data.to_vec() } else { info.raw.to_vec() }
+    if matches!(kind, KeyType::Ed25519 | KeyType::MlDsa(_)) { info.subject_public_key.data.to_vec() } else { info.raw.to_vec() }
 }
 
 #[boxed::boxed]

@@ -9,6 +9,8 @@ use aws_lc_rs::signature::{
     EcdsaSigningAlgorithm, EcdsaVerificationAlgorithm, KeyPair, ParsedPublicKey,
 };
 use backend::Error;
+use rsa::pkcs8::der::Decode as _;
+use rsa::pkcs8::der::asn1::IntRef;
 
 use crate::invalid;
 
@@ -155,6 +157,9 @@ impl EcdsaKey {
     }
 
     pub(crate) fn verify(&self, marshaling: Marshaling, digest: &[u8], signature: &[u8]) -> Result<bool, Error> {
+        if marshaling == Marshaling::Asn1 && <[IntRef<'_>; 2]>::from_der(signature).is_err() {
+            return Err(Error::Invalid("supplied signature is invalid".into()));
+        }
         Ok(self.public[marshaling as usize].verify_digest_sig(&self.curve.digest(digest)?, signature).is_ok())
     }
 }

@@ -5,7 +5,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use backend::{Answer, Context, Error, Job, Operation, Outcome, parameter_group, put, request};
+use backend::route::FieldKind;
+use backend::{Answer, Context, Error, Fields, Job, Operation, OptionalParameter, Outcome, parameter_group, put, request};
 use barrier::Plan;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -37,6 +38,8 @@ parameter_group! {
         body associated_data: Option<Zeroizing<String>>,
         /// The version of the key. By default the latest.
         body key_version: Option<i64>,
+        /// Of RSA keys: only oaep, which is the default.
+        body padding_scheme: Option<Oaep>,
     }
 }
 
@@ -49,6 +52,8 @@ parameter_group! {
         body context: Option<Zeroizing<String>>,
         /// The associated data with which it was encrypted, in base64.
         body associated_data: Option<Zeroizing<String>>,
+        /// Of RSA keys: only oaep, which is the default.
+        body padding_scheme: Option<Oaep>,
     }
 }
 
@@ -63,6 +68,10 @@ parameter_group! {
         body associated_data: Option<Zeroizing<String>>,
         /// The new version of the key. By default the latest.
         body key_version: Option<i64>,
+        /// Of RSA keys: only oaep, which is the default.
+        body decrypt_padding_scheme: Option<Oaep>,
+        /// Of RSA keys: only oaep, which is the default.
+        body encrypt_padding_scheme: Option<Oaep>,
     }
 }
 
@@ -111,6 +120,24 @@ request! {
         body associated_data: Option<Zeroizing<String>>,
         /// The version of the key that encrypts. By default the latest.
         body key_version: Option<i64>,
+        /// Of RSA keys: only oaep, which is the default.
+        body padding_scheme: Option<Oaep>,
+    }
+}
+
+/// The one padding of RSA encryption. Vault also has PKCS #1 v1.5, with which a caller who may decrypt can sign (Bleichenbacher, CRYPTO 1998).
+#[derive(Clone, Copy)]
+pub(super) struct Oaep;
+
+impl OptionalParameter for Oaep {
+    const KIND: FieldKind = FieldKind::Text;
+
+    fn read_optional(fields: &Fields<'_>, name: &'static str) -> Result<Option<Oaep>, Error> {
+        match fields.text(name)? {
+            None | Some("") => Ok(None),
+            Some("oaep") => Ok(Some(Oaep)),
+            Some(_) => Err(Error::in_field(name, "must be oaep: pkcs1v15 is not supported, because it is not safe")),
+        }
     }
 }
 
@@ -187,6 +214,7 @@ async fn encrypt(context: &Context<'_>, key: &Key, input: &Plaintext, plaintext:
         return invalid(format!("message encryption not supported for key type {}", key.kind.name().0));
     }
     check_associated_data(key, &input.associated_data)?;
+    check_padding(key, input.padding_scheme)?;
     let found = key.version_for(context, input.key_version, "encryption")?;
     let is_old = found.version.number < key.settings.latest_version;
     if is_old && found.version.stored.encryptions >= USES_MAX {
@@ -212,6 +240,7 @@ async fn decrypt(context: &Context<'_>, key: &Key, input: &Ciphertext) -> Result
         return invalid(format!("message decryption not supported for key type {}", key.kind.name().0));
     }
     check_associated_data(key, &input.associated_data)?;
+    check_padding(key, input.padding_scheme)?;
     let ciphertext = text(&input.ciphertext);
     if ciphertext.is_empty() {
         return invalid("missing ciphertext to decrypt");
@@ -229,6 +258,13 @@ async fn decrypt(context: &Context<'_>, key: &Key, input: &Ciphertext) -> Result
     }
     let plaintext = found.version.decrypt(&key.settings, &content)?;
     plaintext.ok_or_else(|| Error::Invalid("cipher: message authentication failed".into()))
+}
+
+fn check_padding(key: &Key, padding: Option<Oaep>) -> Result<(), Error> {
+    match (padding, key.kind) {
+        (None, _) | (_, KeyType::Rsa(_) | KeyType::External) => Ok(()),
+        (Some(Oaep), kind) => invalid(format!("padding_scheme is for RSA keys, and this one is of the type {}", kind.name().0)),
+    }
 }
 
 fn check_associated_data(key: &Key, associated_data: &Option<Zeroizing<String>>) -> Result<(), Error> {
@@ -352,11 +388,19 @@ impl Operation for Rewrap {
                 PartialStatus::Success,
                 || None,
                 |input| async move {
-                    let Rewrapped { ciphertext, context: derivation, associated_data, key_version } = input;
+                    let Rewrapped {
+                        ciphertext,
+                        context: derivation,
+                        associated_data,
+                        key_version,
+                        decrypt_padding_scheme,
+                        encrypt_padding_scheme,
+                    } = input;
                     let old = Ciphertext {
                         ciphertext: ciphertext.clone(),
                         context: derivation.clone(),
                         associated_data: associated_data.clone(),
+                        padding_scheme: *decrypt_padding_scheme,
                     };
                     let plaintext = decrypt(context, key, &old).await?;
                     let new = Plaintext {
@@ -364,6 +408,7 @@ impl Operation for Rewrap {
                         context: derivation.clone(),
                         associated_data: associated_data.clone(),
                         key_version: *key_version,
+                        padding_scheme: *encrypt_padding_scheme,
                     };
                     // EXPOSE: it is encrypted again.
                     encrypt(context, key, &new, plaintext.expose(), note).await
@@ -407,6 +452,7 @@ impl Operation for DataKey {
             context: self.context.clone(),
             associated_data: self.associated_data.clone(),
             key_version: self.key_version,
+            padding_scheme: self.padding_scheme,
         };
         let used = Used::default();
         let encrypted = encrypt(context, &key, &input, &generated, &used).await?;

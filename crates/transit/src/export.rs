@@ -13,10 +13,10 @@ use serde_json::{Map, json};
 
 use crate::ecdsa::to_sec1;
 use crate::encoding::pem_text;
-use crate::invalid;
 use crate::key::Key;
 use crate::key_type::KeyType;
 use crate::version::KeyVersion;
+use crate::{invalid, post_quantum};
 
 /// A SubjectPublicKeyInfo of Ed25519 up to the key (RFC 8410, section 4).
 pub(crate) const ED25519_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
@@ -81,7 +81,7 @@ pub(crate) fn pkcs8_of(kind: KeyType, stored: &TransitKeyVersion) -> Result<Zero
             let pair = Ed25519KeyPair::from_seed_unchecked(&stored.key[..32]).map_err(|_| Error::Malformed)?;
             Ok(Zeroizing::new(pair.to_pkcs8v1().map_err(|_| Error::Internal)?.as_ref().to_vec()))
         }
-        _ => invalid(format!("keys of the type {} have only the format raw", kind.name().0)),
+        _ => post_quantum::encode_private(kind, &stored.key).ok_or(Error::Malformed),
     }
 }
 
@@ -120,9 +120,7 @@ fn public_part(kind: KeyType, public_key: &[u8], format: Format) -> Result<Strin
             return Ok(STANDARD.encode(public_key));
         }
         KeyType::Ed25519 => [&ED25519_PREFIX[..], public_key].concat(),
-        KeyType::MlDsa(_) | KeyType::SlhDsa(_) | KeyType::MlKem(_) => {
-            return invalid(format!("keys of the type {} have only the format raw", kind.name().0));
-        }
+        _ if kind.is_post_quantum() => post_quantum::encode_public(kind, public_key).ok_or(Error::Malformed)?,
         _ if format == Format::Raw => return Err(no_raw(kind)),
         _ => public_key.to_vec(),
     };
@@ -190,6 +188,6 @@ impl Operation for Export {
         for number in asked_versions(&key, self.version.as_deref())? {
             keys.insert(number.to_string(), json!(part.of(&key, &key.version(context, number)?.version, format)?));
         }
-        Ok(Outcome::data(&json!({ "keys": keys, "name": key.name, "type": key.kind.name().0 })))
+        Ok(Outcome::data(&json!({ "keys": keys, "name": key.name, "type": key.settings.r#type })))
     }
 }

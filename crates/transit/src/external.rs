@@ -8,6 +8,7 @@ use types::Revision;
 
 use crate::ecdsa::{Marshaling, to_asn1};
 use crate::invalid;
+use crate::key::Key;
 use crate::key_type::KeyType;
 use crate::version::{Content, KeyVersion, SignatureOptions};
 
@@ -50,22 +51,34 @@ pub(crate) struct ExternalVersion {
     pub(crate) public: Option<KeyVersion>,
 }
 
-/// Records the transit key `name` as the permanent owner of the HSM key. Fails if another transit key owns it.
+/// Records that a version of the transit key `name` is the HSM key. Fails if a version of any key of this mount is, or ever was.
 ///
-/// Policies match the names of transit keys. Without an owner, a caller could create a key under a permitted name and use any HSM key of the mount.
-/// The record stays after the transit key is deleted, because its ciphertexts may still exist.
+/// Policies match the names of transit keys, and a ciphertext is not bound to the number of its version. So a second use of a reference would give its
+/// key to a caller with the rights to another name, or bring back a version that was retired, trimmed or deleted.
 pub(crate) fn claim(context: &Context<'_>, name: &str, version: &TransitKeyVersion, plan: &mut Plan) -> Result<(), Error> {
     let reference = &version.external_key_ref;
     let record = Name::of(["external", reference]);
-    let (owner, revision) = context.view.record::<TransitKeyOwner>(&record)?;
-    if revision != Revision::ABSENT && owner.name != name {
+    if context.view.contains(&record)? || is_in_a_version(context, reference)? {
         return invalid(format!(
-            "{reference} belongs to another key of this mount (use that key, or give the key in the HSM a second name)"
+            "{reference} was used for a version of a key of this mount already (use a new key in the HSM; to use the same again, give it a second name)"
         ));
     }
-    plan.expect(record.clone(), revision);
-    put(plan, record, &TransitKeyOwner { name: name.to_owned(), ..owner });
+    plan.expect(record.clone(), Revision::ABSENT);
+    put(plan, record, &TransitKeyOwner { name: name.to_owned(), ..TransitKeyOwner::default() });
     Ok(())
+}
+
+/// Whether a version names this key in an HSM. Earlier releases made such versions without a claim.
+fn is_in_a_version(context: &Context<'_>, reference: &str) -> Result<bool, Error> {
+    for name in context.view.children(&Name::new("keys"))? {
+        let Some(key) = Key::find(context, name.as_str())?.filter(|key| key.kind == KeyType::External) else { continue };
+        for number in key.settings.min_available_version.max(1)..=key.settings.latest_version {
+            if key.version(context, number)?.version.stored.external_key_ref == reference {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// A further version of a key, which must be of the same kind: whoever encrypts must not get a key that signs.

@@ -6,7 +6,7 @@ use aws_lc_rs::encoding::AsBigEndian;
 use aws_lc_rs::encoding::Curve25519SeedBin;
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded};
 use aws_lc_rs::rsa::OaepAlgorithm;
-use aws_lc_rs::signature::{Ed25519KeyPair, ParsedPublicKey};
+use aws_lc_rs::signature::Ed25519KeyPair;
 use backend::{Answer, Context, Error, Operation, Outcome, put, request};
 use barrier::{Name, Plan};
 use base64::Engine as _;
@@ -18,12 +18,12 @@ use types::Revision;
 
 use crate::encoding::{decode, pem_text};
 use crate::export::{ED25519_PREFIX, pkcs8_of};
-use crate::invalid;
 use crate::key::{Key, version_record};
 use crate::key_type::KeyType;
 use crate::keys::NewKey;
 use crate::rsa_key::{RsaKey, oaep};
 use crate::version::{self, KeyVersion};
+use crate::{invalid, post_quantum};
 
 const WRAPPING_KEY: KeyType = KeyType::Rsa(4096);
 /// Bytes of what RSA-4096 has encrypted: the key that wraps the imported one.
@@ -44,7 +44,7 @@ request! {
         body hash_function: Option<String>,
         /// The key's type. aes256-gcm96 by default.
         body r#type: Option<String>,
-        /// Of ml-dsa 44, 65 or 87; of slh-dsa such as slh-dsa-sha2-128s.
+        /// Of ml-dsa 44, 65 or 87; of slh-dsa such as slh-dsa-sha2-128s; of ml-kem 512, 768 or 1024.
         body parameter_set: Option<String>,
         /// Whether the key can be rotated here, which makes a new version that the other side does not have. False by default.
         body allow_rotation: Option<bool>,
@@ -137,10 +137,7 @@ fn parse_public(kind: KeyType, text: &str) -> Result<Vec<u8>, Error> {
     match kind {
         // A private key in the same form would be shown to everybody.
         KeyType::Ed25519 => der.strip_prefix(&ED25519_PREFIX).map(<[u8]>::to_vec).ok_or_else(wrong),
-        KeyType::MlDsa(set) => {
-            ParsedPublicKey::new(set.verification(), &der).map_err(|_| wrong())?;
-            Ok(der[der.len() - set.public_key_bytes()..].to_vec())
-        }
+        KeyType::MlDsa(_) => post_quantum::decode_public(kind, &der).ok_or_else(wrong),
         KeyType::SlhDsa(_) | KeyType::MlKem(_) => invalid("provided type does not support public_key import"),
         _ => Ok(der),
     }
@@ -180,7 +177,8 @@ fn from_target(context: &Context<'_>, kind: KeyType, target: &[u8]) -> Result<Tr
         return invalid(format!("invalid key size {} bytes for key type {}", target.len(), kind.name().0));
     }
     if kind != KeyType::Ed25519 {
-        return version::from_private(context, kind, target.to_vec());
+        // Post-quantum keys are also taken as they are.
+        return version::from_private(context, kind, post_quantum::decode_private(kind, target).unwrap_or(target).to_vec());
     }
     let wrong = |_| Error::Invalid("this is no private key of the type ed25519 in PKCS #8".into());
     let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(target).map_err(wrong)?;
@@ -306,6 +304,6 @@ impl Operation for ByokExport {
             let version = source.version(context, number)?.version;
             keys.insert(number.to_string(), json!(wrap(context, rsa, hash, source.kind, &version)?));
         }
-        Ok(Outcome::data(&json!({ "keys": keys, "name": source.name, "type": source.kind.name().0 })))
+        Ok(Outcome::data(&json!({ "keys": keys, "name": source.name, "type": source.settings.r#type })))
     }
 }

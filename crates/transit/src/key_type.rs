@@ -76,15 +76,6 @@ impl MlDsa {
             MlDsa::MlDsa87 => &ML_DSA_87,
         }
     }
-
-    /// FIPS 204, table 2.
-    pub(crate) fn public_key_bytes(self) -> usize {
-        match self {
-            MlDsa::MlDsa44 => 1312,
-            MlDsa::MlDsa65 => 1952,
-            MlDsa::MlDsa87 => 2592,
-        }
-    }
 }
 
 impl MlKem {
@@ -94,6 +85,12 @@ impl MlKem {
             MlKem::MlKem768 => &ML_KEM_768,
             MlKem::MlKem1024 => &ML_KEM_1024,
         }
+    }
+
+    /// The public key, which is a part of the expanded private one (FIPS 203, algorithm 16).
+    pub(crate) fn public_of(self, key: &[u8]) -> Option<&[u8]> {
+        let vector_bytes = 384 * (2 + self as usize);
+        key.get(vector_bytes..2 * vector_bytes + 32)
     }
 
     /// FIPS 203, table 3.
@@ -126,6 +123,10 @@ const TYPES: &[(&str, &str, KeyType)] = &[
     ("ml-dsa", "44", KeyType::MlDsa(MlDsa::MlDsa44)),
     ("ml-dsa", "65", KeyType::MlDsa(MlDsa::MlDsa65)),
     ("ml-dsa", "87", KeyType::MlDsa(MlDsa::MlDsa87)),
+    // OpenBao's names of the same.
+    ("mldsa-44", "", KeyType::MlDsa(MlDsa::MlDsa44)),
+    ("mldsa-65", "", KeyType::MlDsa(MlDsa::MlDsa65)),
+    ("mldsa-87", "", KeyType::MlDsa(MlDsa::MlDsa87)),
     ("slh-dsa", "slh-dsa-sha2-128s", KeyType::SlhDsa(SlhDsa::Sha2_128S)),
     ("slh-dsa", "slh-dsa-sha2-128f", KeyType::SlhDsa(SlhDsa::Sha2_128F)),
     ("slh-dsa", "slh-dsa-sha2-192s", KeyType::SlhDsa(SlhDsa::Sha2_192S)),
@@ -148,25 +149,34 @@ const TYPES: &[(&str, &str, KeyType)] = &[
 impl KeyType {
     /// The type of this name. Of a type with several parameter sets, one must be named.
     pub(crate) fn parse(name: &str, parameter_set: &str) -> Result<KeyType, Error> {
-        let sets: Vec<_> = TYPES.iter().filter(|(known, ..)| *known == name).collect();
-        match sets.iter().find(|(_, set, _)| *set == parameter_set) {
-            Some((.., found)) => Ok(*found),
-            None if sets.is_empty() => {
+        if let Some((.., found)) = TYPES.iter().find(|(known, set, _)| (*known, *set) == (name, parameter_set)) {
+            return Ok(*found);
+        }
+        let sets: Vec<&str> = TYPES.iter().filter(|(known, ..)| *known == name).map(|(_, set, _)| *set).collect();
+        match sets[..] {
+            [] => {
                 let mut names: Vec<&str> = TYPES.iter().map(|(name, ..)| *name).collect();
                 names.dedup();
                 invalid(format!("unknown key type {name} (known: {})", names.join(", ")))
             }
-            None if sets[0].1.is_empty() => invalid(format!("parameter_set is not valid for the key type {name}")),
-            None => {
-                let known: Vec<&str> = sets.iter().map(|(_, set, _)| *set).collect();
-                invalid(format!("the key type {name} needs a parameter_set: {}", known.join(", ")))
-            }
+            [""] => invalid(format!("parameter_set is not valid for the key type {name}")),
+            _ => invalid(format!("the key type {name} needs a parameter_set: {}", sets.join(", "))),
         }
     }
 
     /// The name, and the parameter set.
     pub(crate) fn name(self) -> (&'static str, &'static str) {
         TYPES.iter().find(|(.., known)| *known == self).map(|(name, set, _)| (*name, *set)).expect("each type has a name")
+    }
+
+    /// OpenBao's name of the type, where it differs from Vault's.
+    pub(crate) fn openbao_name(self) -> Option<&'static str> {
+        TYPES.iter().find(|(name, _, known)| *known == self && name.starts_with("mldsa-")).map(|(name, ..)| *name)
+    }
+
+    /// Whether it is one of NIST's types against quantum computers.
+    pub(crate) fn is_post_quantum(self) -> bool {
+        matches!(self, KeyType::MlDsa(_) | KeyType::SlhDsa(_) | KeyType::MlKem(_))
     }
 
     pub(crate) fn encrypts(self) -> bool {

@@ -36,7 +36,7 @@ request! {
     /// Creates a key. One that exists is left as it is.
     pub(super) struct Create {
         path name: String,
-        /// aes256-gcm96 (the default), aes128-gcm96, chacha20-poly1305, xchacha20-poly1305, rsa-2048, rsa-3072, rsa-4096, ecdsa-p256, ecdsa-p384, ecdsa-p521, ed25519, hmac, aes128-cmac, aes192-cmac, aes256-cmac, ml-dsa, slh-dsa, ml-kem, or external-key, which Vault calls managed_key.
+        /// aes256-gcm96 (the default), aes128-gcm96, chacha20-poly1305, xchacha20-poly1305, rsa-2048, rsa-3072, rsa-4096, ecdsa-p256, ecdsa-p384, ecdsa-p521, ed25519, hmac, aes128-cmac, aes192-cmac, aes256-cmac, ml-dsa (or mldsa-44, mldsa-65, mldsa-87), slh-dsa, ml-kem, or external-key, which Vault calls managed_key.
         body r#type: Option<String>,
         /// Of ml-dsa 44, 65 or 87; of slh-dsa such as slh-dsa-sha2-128s; of ml-kem 512, 768 or 1024.
         body parameter_set: Option<String>,
@@ -111,7 +111,7 @@ fn changed(context: &Context<'_>, plan: Plan, key: &Key) -> Result<Outcome, Erro
 /// What a read shows of a key.
 fn describe(context: &Context<'_>, key: &Key, derivation: &[u8]) -> Result<Value, Error> {
     let settings = &key.settings;
-    let (name, parameter_set) = key.kind.name();
+    let (name, parameter_set) = (settings.r#type.as_str(), &settings.parameter_set);
     let in_use = key.kind_in_use(context)?;
     let latest = key.version(context, settings.latest_version)?.version;
     let encrypts = latest.external().map_or(in_use.encrypts(), |external| external.encrypts());
@@ -247,7 +247,8 @@ impl NewKey<'_> {
             (_, None) => 0,
             (_, Some(_)) => return invalid(format!("key_size is not valid for algorithm {}", self.kind)),
         };
-        let (name, parameter_set) = kind.name();
+        // A key keeps the name by which it was created, since clients compare it.
+        let (name, parameter_set) = if kind.openbao_name() == Some(self.kind) { (self.kind, "") } else { kind.name() };
         let settings = TransitKey {
             r#type: name.to_owned(),
             parameter_set: parameter_set.to_owned(),

@@ -7,17 +7,17 @@
 //! |---|---|
 //! | `keys/<name>` | protobuf `conclave.stored.v1.TransitKey`: settings |
 //! | `versions/<name>/<number>` | `TransitKeyVersion`: the key itself |
-//! | `external/<reference>` | `TransitKeyOwner`: whose a key in an HSM is |
+//! | `external/<reference>` | `TransitKeyOwner`: which transit key has used a key in an HSM |
 //! | `wrapping-key` | `TransitKeyVersion`: RSA-4096, for keys that are imported |
 //! | `settings` | `TransitSettings` |
 //!
 //! | module | what |
 //! |---|---|
 //! | `key`, `keys` | a key and its versions; the requests that manage them |
-//! | `version` | one version, ready for use; on `cipher`, `rsa_key`, `ecdsa` and `hash` |
+//! | `version` | one version, ready for use; on `cipher`, `rsa_key`, `ecdsa`, `ml_dsa`, `slh_dsa` and `hash` |
 //! | `external` | a version that is in an HSM |
 //! | `encrypt`, `sign` | what keys are for; several inputs in one request by `batch` |
-//! | `import`, `export`, `backup`, `agreement`, `certificate` | keys from and for others |
+//! | `import`, `export`, `backup`, `agreement`, `certificate` | keys from and for others; `post_quantum` has the formats of those types |
 
 mod agreement;
 mod backup;
@@ -34,6 +34,8 @@ mod import;
 mod key;
 mod key_type;
 mod keys;
+mod ml_dsa;
+mod post_quantum;
 mod rsa_key;
 mod settings;
 mod sign;

@@ -15,9 +15,13 @@ use crate::key::Key;
 use crate::key_type::KeyType;
 use crate::rsa_key::{Padding, Salt};
 use crate::slh_dsa;
-use crate::version::{Signature, SignatureOptions};
+use crate::version::{Signable, Signature, SignatureOptions};
 
 const DEFAULT_HASH: &str = "sha2-256";
+/// OpenBao's name for an input that is the μ of ML-DSA.
+const MU: &str = "mldsa-mu";
+/// FIPS 204, algorithm 2, and FIPS 205, algorithm 22.
+const SIGNATURE_CONTEXT_BYTES_MAX: usize = 255;
 
 parameter_group! {
     /// What is signed.
@@ -26,6 +30,8 @@ parameter_group! {
         body input: Option<Zeroizing<String>>,
         /// For a key with derivation: the context, in base64.
         body context: Option<Zeroizing<String>>,
+        /// For ml-dsa and slh-dsa: what the signature is for, in base64, up to 255 bytes. It is valid only with the same. Beside batch_input, it is for all inputs that have none.
+        body signature_context: Option<String>,
     }
 }
 
@@ -44,6 +50,8 @@ parameter_group! {
         body input: Option<Zeroizing<String>>,
         /// For a key with derivation: the context, in base64.
         body context: Option<Zeroizing<String>>,
+        /// For ml-dsa and slh-dsa: what the signature is for, in base64, up to 255 bytes. It is valid only with the same. Beside batch_input, it is for all inputs that have none.
+        body signature_context: Option<String>,
         /// The signature, as it was returned.
         body signature: Option<String>,
         /// The HMAC, as it was returned.
@@ -56,7 +64,7 @@ parameter_group! {
 parameter_group! {
     /// How signatures are made.
     pub(super) struct Options {
-        /// The hash function: sha1, sha2-224, sha2-256 (the default), sha2-384, sha2-512, sha3-224, sha3-256, sha3-384 or sha3-512. With none, an RSA key signs the input as it is: this needs prehashed and pkcs1v15. Keys that hash by themselves, such as ed25519, ignore it.
+        /// The hash function: sha1, sha2-224, sha2-256 (the default), sha2-384, sha2-512, sha3-224, sha3-256, sha3-384 or sha3-512. With none, an RSA key signs the input as it is: this needs prehashed and pkcs1v15. Keys that hash by themselves, such as ed25519, ignore it. With mldsa-mu and prehashed, an ML-DSA key signs the external mu of FIPS 204.
         body hash_algorithm: Option<String>,
         /// The old name of hash_algorithm.
         body algorithm: Option<String>,
@@ -130,7 +138,7 @@ impl Options {
         let name = url_algorithm.map(str::to_owned).or(given(&self.hash_algorithm)).or(given(&self.algorithm));
         let name = name.unwrap_or_else(|| DEFAULT_HASH.to_owned());
         let hash = match name.as_str() {
-            "none" => None,
+            "none" | MU => None,
             name => Some(HashFunction::by_name(name).ok_or_else(|| Error::Invalid(format!("invalid hash algorithm {name:?}")))?),
         };
         let marshaling = match self.marshaling_algorithm.as_deref().unwrap_or_default() {
@@ -140,6 +148,13 @@ impl Options {
         };
         let salt = self.salt()?;
         let is_prehashed = self.prehashed.unwrap_or_default();
+        let is_mu = name == MU;
+        if is_mu && !(is_prehashed && matches!(kind, KeyType::MlDsa(_))) {
+            return invalid("hash_algorithm=mldsa-mu requires prehashed=true and a ML-DSA compatible key");
+        }
+        if is_prehashed && matches!(kind, KeyType::SlhDsa(_)) {
+            return invalid("an slh-dsa key signs messages, not digests (leave out prehashed)");
+        }
         let algorithm = self.signature_algorithm.as_deref().unwrap_or_default();
         if hash.is_none() && matches!(kind, KeyType::Rsa(_) | KeyType::Ecdsa(_)) && (!is_prehashed || algorithm != "pkcs1v15") {
             return invalid("hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15");
@@ -152,7 +167,7 @@ impl Options {
             }
             _ => Padding::Pkcs1v15,
         };
-        Ok(SignatureOptions { hash, is_prehashed, padding, marshaling })
+        Ok(SignatureOptions { hash, is_prehashed, is_mu, padding, marshaling })
     }
 
     /// The length of the salt. As with Go's library, 0 means auto, and -1 hash.
@@ -202,8 +217,26 @@ fn input_of(text: &Option<Zeroizing<String>>, is_batch: bool, missing: &str) -> 
     }
 }
 
-fn derivation_of(context: &Option<Zeroizing<String>>) -> Result<Zeroizing<Vec<u8>>, Error> {
-    decode_context(context.as_ref().map(|text| text.as_str()))
+/// An input with its two contexts, which are given in base64.
+fn signable(
+    kind: KeyType,
+    options: SignatureOptions,
+    bytes: Zeroizing<Vec<u8>>,
+    derivation: &Option<Zeroizing<String>>,
+    signature_context: Option<&String>,
+) -> Result<Signable, Error> {
+    let wrong = |text| Error::in_field("signature_context", text);
+    let signature_context = decode(signature_context.map_or("", String::as_str)).map_err(|_| wrong("must be base64"))?;
+    match signature_context.len() {
+        0 => {}
+        _ if !matches!(kind, KeyType::MlDsa(_) | KeyType::SlhDsa(_)) => {
+            return Err(wrong("is for keys of the types ml-dsa and slh-dsa only"));
+        }
+        _ if options.is_mu => return Err(wrong("is a part of mu already (leave it out)")),
+        1..=SIGNATURE_CONTEXT_BYTES_MAX => {}
+        _ => return Err(wrong("must have at most 255 bytes")),
+    }
+    Ok(Signable { bytes, derivation: decode_context(derivation.as_ref().map(|text| text.as_str()))?, signature_context })
 }
 
 #[boxed::boxed]
@@ -242,18 +275,22 @@ impl Operation for Sign {
         let answer = inputs
             .answer(PartialStatus::Success, failed, |input| async move {
                 let bytes = input_of(&input.input, is_batch, "missing input")?;
+                let purpose = input.signature_context.as_ref().or(self.input.signature_context.as_ref());
+                let signed = signable(key.kind, options, bytes, &input.context, purpose)?;
+                let _turn = if matches!(key.kind, KeyType::SlhDsa(_)) { Some(slh_dsa::take_turn().await) } else { None };
+                // After the wait: this fails once the node is sealed.
                 let version = key.version_for(context, self.key_version, "signing")?.version;
                 let signature = match version.external() {
                     Some(external) => {
-                        let signature = external.sign(context, &bytes, options).await?;
-                        if !version.verify(&key.settings, &[], &bytes, &signature, options)? {
+                        let signature = external.sign(context, &signed.bytes, options).await?;
+                        if !version.verify(&key.settings, &signed, &signature, options)? {
                             return Err(Error::Failed(
                                 "the HSM has signed with another key than this version's (was it replaced there?)".into(),
                             ));
                         }
                         Signature { bytes: signature, public_key: None }
                     }
-                    None => version.sign(&key.settings, context.rng, &derivation_of(&input.context)?, &bytes, options)?,
+                    None => version.sign(&key.settings, context.rng, &signed, options)?,
                 };
                 let public_key = signature.public_key.map(|key| STANDARD.encode(key));
                 let (public_key, publickey) = if is_batch { (None, public_key) } else { (public_key, None) };
@@ -328,7 +365,7 @@ impl Operation for Verify {
                 || Some(Checked { valid: false }),
                 |input| async move {
                     let bytes = input_of(&input.input, is_batch, "missing input")?;
-                    Ok(Checked { valid: verify(input, &bytes, proof.of(input).unwrap_or_default())? })
+                    Ok(Checked { valid: verify(input, bytes, proof.of(input).unwrap_or_default())? })
                 },
             )
             .await?;
@@ -336,7 +373,7 @@ impl Operation for Verify {
     }
 }
 
-type Verifier<'a> = Box<dyn Fn(&Verified, &[u8], &str) -> Result<bool, Error> + Send + Sync + 'a>;
+type Verifier<'a> = Box<dyn Fn(&Verified, Zeroizing<Vec<u8>>, &str) -> Result<bool, Error> + Send + Sync + 'a>;
 
 impl Verify {
     /// Checks what all inputs have in common, and returns what verifies one.
@@ -347,11 +384,15 @@ impl Verify {
                     return invalid(format!("key type {} does not support verification", key.kind.name().0));
                 }
                 let options = self.options.check(key.kind_in_use(context)?, self.url_algorithm.as_deref())?;
+                if options.is_mu {
+                    return invalid("hash_algorithm=mldsa-mu does not support verification");
+                }
                 Ok(Box::new(move |input, bytes, signature| {
                     let (number, encoded) = split_version(signature, "signature")?;
                     let version = key.version_of(context, number, "signature")?.version;
                     let signature = options.marshaling.decode(encoded)?;
-                    version.verify(&key.settings, &derivation_of(&input.context)?, bytes, &signature, options)
+                    let purpose = input.signature_context.as_ref().or(self.input.signature_context.as_ref());
+                    version.verify(&key.settings, &signable(key.kind, options, bytes, &input.context, purpose)?, &signature, options)
                 }))
             }
             Proof::Hmac => {
@@ -362,7 +403,7 @@ impl Verify {
                     let version = key.version_of(context, number, "HMAC")?.version;
                     let hmac = decode(encoded)
                         .map_err(|error| Error::Invalid(format!("unable to decode verification HMAC as base64: {error}")))?;
-                    Ok(crypto::constant_time_eq(&hash.hmac(version.hmac_key()?, bytes), &hmac))
+                    Ok(crypto::constant_time_eq(&hash.hmac(version.hmac_key()?, &bytes), &hmac))
                 }))
             }
             Proof::Cmac => {
@@ -372,7 +413,7 @@ impl Verify {
                     let version = key.version_of(context, number, "CMAC")?.version;
                     let cmac = decode(encoded)
                         .map_err(|error| Error::Invalid(format!("unable to decode verification CMAC as base64: {error}")))?;
-                    let computed = version.cmac(bytes)?;
+                    let computed = version.cmac(&bytes)?;
                     // A caller who has asked for a shorter one must say so: else one byte would be enough.
                     let length = cmac_length(self.url_algorithm.as_deref(), self.mac_length)?;
                     Ok(crypto::constant_time_eq(&computed[..length], &cmac))

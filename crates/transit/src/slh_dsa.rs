@@ -1,14 +1,17 @@
-//! SLH-DSA (FIPS 205): signatures that rest on hash functions only. Pure signatures with an empty context.
+//! SLH-DSA (FIPS 205): signatures that rest on hash functions only. Pure signatures only.
 //!
 //! Always: a private key is SK.seed ‖ SK.prf ‖ PK.seed ‖ PK.root, and its second half is the public key (section 9.1). Work with a private key
 //! takes up to seconds, so it keeps no other request waiting, and it leaves no copy of the key on the stack.
+
+use std::sync::LazyLock;
 
 use backend::compute;
 use crypto::Rng;
 use crypto::rng::LegacyRng;
 use fips205::traits::{KeyGen as _, SerDes as _, Signer as _, Verifier as _};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Inputs that one request may have signed: each takes up to two seconds, and its signature up to 50 KB.
+/// Inputs that one request may have signed: each takes up to five seconds, and its signature up to 50 KB.
 pub(crate) const BATCH_INPUTS_MAX: usize = 16;
 /// More than signing uses, with several copies of the largest signature.
 const STACK_BYTES: usize = 512 << 10;
@@ -54,7 +57,17 @@ fn apart<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-fn with_private_key<T>(work: impl FnOnce() -> T) -> T {
+/// Waits until fewer than half of this process's processors make signatures, and holds a place. Requests take turns, a signature at a time.
+pub(crate) async fn take_turn() -> SemaphorePermit<'static> {
+    static TURNS: LazyLock<Semaphore> =
+        LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2))));
+    // Here a request ends that took too long, or whose client has gone.
+    tokio::task::yield_now().await;
+    TURNS.acquire().await.expect("it is never closed")
+}
+
+/// Does long work beside the other requests, and wipes the stack after it.
+pub(crate) fn with_private_key<T>(work: impl FnOnce() -> T) -> T {
     compute(|| {
         let result = apart(work);
         zeroize::zeroize_stack::<STACK_BYTES>();
@@ -82,19 +95,19 @@ impl SlhDsa {
     }
 
     /// Signs, with fresh randomness if `is_hedged` (section 9.2). `None`: it is not a key of this parameter set.
-    pub(crate) fn sign(self, key: &[u8], rng: &dyn Rng, message: &[u8], is_hedged: bool) -> Option<Vec<u8>> {
+    pub(crate) fn sign(self, key: &[u8], rng: &dyn Rng, message: &[u8], context: &[u8], is_hedged: bool) -> Option<Vec<u8>> {
         with_private_key(|| {
             with_module!(self, set => {
                 let key = set::PrivateKey::try_from_bytes(key.try_into().ok()?).ok()?;
-                Some(key.try_sign_with_rng(&mut LegacyRng(rng), message, &[], is_hedged).ok()?.to_vec())
+                Some(key.try_sign_with_rng(&mut LegacyRng(rng), message, context, is_hedged).ok()?.to_vec())
             })
         })
     }
 
-    pub(crate) fn verify(self, public_key: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    pub(crate) fn verify(self, public_key: &[u8], message: &[u8], context: &[u8], signature: &[u8]) -> bool {
         let verified = with_module!(self, set => {
             let public_key = set::PublicKey::try_from_bytes(public_key.try_into().ok()?).ok()?;
-            Some(public_key.verify(message, signature.try_into().ok()?, &[]))
+            Some(public_key.verify(message, signature.try_into().ok()?, context))
         });
         verified == Some(true)
     }
@@ -115,10 +128,10 @@ mod tests {
             let (name, mut key) = (fields[0], bytes(fields[1]));
             let Ok(KeyType::SlhDsa(set)) = KeyType::parse("slh-dsa", name) else { panic!("{name}") };
             let public_key = set.public_of(&key).expect("its seeds give NIST's root");
-            let signature = set.sign(&key, &SeededRng::dangerous_from_seed(1), b"abc", false).unwrap();
+            let signature = set.sign(&key, &SeededRng::dangerous_from_seed(1), b"abc", &[], false).unwrap();
             assert_eq!(crypto::digest::sha256(&signature)[..], bytes(fields[2]), "{name}");
-            assert!(set.is_pair(&key, &public_key) && set.verify(&public_key, b"abc", &signature), "{name}");
-            assert!(!set.verify(&public_key, b"abd", &signature) && !set.verify(&public_key, b"abc", &signature[1..]), "{name}");
+            assert!(set.is_pair(&key, &public_key) && set.verify(&public_key, b"abc", &[], &signature), "{name}");
+            assert!(!set.verify(&public_key, b"abd", &[], &signature) && !set.verify(&public_key, b"abc", &[], &signature[1..]), "{name}");
             key[0] ^= 1;
             assert!(set.public_of(&key).is_none() && set.public_of(&key[1..]).is_none(), "{name}");
             checked += 1;
@@ -129,6 +142,15 @@ mod tests {
     #[test]
     fn keys_are_those_of_nist_and_signatures_those_of_openssl() {
         assert_eq!(check_vectors(|name| name.ends_with("128f")), 2);
+    }
+
+    #[tokio::test]
+    async fn signatures_leave_processors_to_other_requests() {
+        let (processors, mut turns) = (std::thread::available_parallelism().unwrap().get(), Vec::new());
+        while let Ok(turn) = tokio::time::timeout(std::time::Duration::from_millis(20), super::take_turn()).await {
+            turns.push(turn);
+            assert!(turns.len() <= processors.div_ceil(2));
+        }
     }
 
     #[test]

@@ -428,6 +428,65 @@ fn other_signatures_and_macs_are_verified() {
 }
 
 #[test]
+fn a_signature_is_valid_only_in_its_context() {
+    let mount = mount();
+    for (kind, set) in [("mldsa-44", ""), ("mldsa-87", ""), ("slh-dsa", "slh-dsa-sha2-128f")] {
+        create(&mount, kind, kind, json!({ "parameter_set": set }));
+        let batch = json!({ "signature_context": "YQ==", "batch_input": [{ "input": "YQ==" }] });
+        let signature = data(&mount, &format!("POST sign/{kind}"), batch)["batch_results"][0]["signature"].clone();
+        for (context, valid) in [("YQ==", true), ("Yg==", false), ("", false)] {
+            let body = json!({ "input": "YQ==", "signature": signature, "signature_context": context });
+            assert_eq!(data(&mount, &format!("POST verify/{kind}"), body), json!({ "valid": valid }), "{kind} in {context:?}");
+        }
+    }
+    create(&mount, "ecdsa", "ecdsa-p256", json!({}));
+    for (line, body, want) in [
+        ("sign/ecdsa", json!({ "signature_context": "YQ==" }), "ml-dsa and slh-dsa only"),
+        ("sign/mldsa-44", json!({ "signature_context": STANDARD.encode([0; 256]) }), "at most 255 bytes"),
+        ("sign/slh-dsa", json!({ "prehashed": true }), "not digests"),
+        ("verify/ecdsa", json!({ "signature": "vault:v1:aGk=" }), "supplied signature is invalid"),
+        ("encrypt/any", json!({ "plaintext": "", "padding_scheme": "pkcs1v15" }), "must be oaep"),
+    ] {
+        refused(&mount, &format!("POST {line}"), body, want);
+    }
+}
+
+/// One library signs μ, and the other verifies the message.
+#[test]
+fn an_external_mu_is_signed_as_its_message_would_be() {
+    use sha3::digest::ExtendableOutput as _;
+    let shake = |parts: &[&[u8]]| {
+        let mut digest = [0; 64];
+        sha3::Shake256::digest_xof(parts.concat(), &mut digest);
+        digest
+    };
+    let mount = mount();
+    create(&mount, "k", "mldsa-65", json!({}));
+    let mu = shake(&[&shake(&[&STANDARD.decode(public_key(&mount, "k")).unwrap()]), &[0, 0], b"a"]);
+    let sign = |input: &[u8], prehashed| json!({ "input": STANDARD.encode(input), "hash_algorithm": "mldsa-mu", "prehashed": prehashed });
+    let signature = data(&mount, "POST sign/k", sign(&mu, true))["signature"].clone();
+    assert_eq!(data(&mount, "POST verify/k", json!({ "input": "YQ==", "signature": signature })), json!({ "valid": true }));
+    refused(&mount, "POST sign/k", sign(&mu, false), "requires prehashed=true");
+    refused(&mount, "POST sign/k", sign(b"abc", true), "must be 64 bytes, got 3");
+}
+
+#[test]
+fn ml_dsa_keeps_the_name_of_openbao_or_of_vault_and_has_the_backup_of_openbao() {
+    let mount = mount();
+    for (kind, set) in [("mldsa-65", ""), ("ml-dsa", "65")] {
+        create(&mount, kind, kind, json!({ "parameter_set": set, "exportable": true, "allow_plaintext_backup": true }));
+        let backup = text(&data(&mount, &format!("GET backup/{kind}"), Value::Null)["backup"]);
+        assert_eq!(serde_json::from_slice::<Value>(&STANDARD.decode(&backup).unwrap()).unwrap()["policy"]["type"], 13);
+        done(&mount, "POST restore/copy", json!({ "backup": backup, "force": true }));
+        let copy = data(&mount, "GET keys/copy", Value::Null);
+        assert_eq!((text(&copy["type"]), copy["parameter_set"].as_str().unwrap_or_default()), (kind.to_owned(), set));
+        let public = data(&mount, "GET export/public-key/copy?format=pem", Value::Null)["keys"]["1"].clone();
+        done(&mount, &format!("POST keys/public-{kind}/import"), json!({ "type": "mldsa-65", "public_key": public }));
+        assert_eq!(public_key(&mount, &format!("public-{kind}")), public_key(&mount, kind));
+    }
+}
+
+#[test]
 fn settings_of_a_key_keep_their_rules() {
     let mount = mount();
     create(&mount, "a", "aes256-gcm96", json!({}));
@@ -514,12 +573,13 @@ fn keys_are_imported_as_they_are_exported() {
     let (from, to) = (mount(), mount());
     let wrapping_key = data(&to, "GET wrapping_key", Value::Null)["public_key"].clone();
     done(&from, "POST keys/other/import", json!({ "type": "rsa-4096", "public_key": wrapping_key }));
-    for (kind, set) in TYPES.into_iter().filter(|(kind, _)| !kind.starts_with("ml-") && *kind != "slh-dsa") {
-        create(&from, kind, kind, json!({ "parameter_set": set, "exportable": true }));
+    for (kind, set) in TYPES {
+        let (name, kind) = (kind, &format!("{kind}{set}"));
+        create(&from, kind, name, json!({ "parameter_set": set, "exportable": true }));
         let wrapped = data(&from, &format!("GET byok-export/other/{kind}"), Value::Null)["keys"]["1"].clone();
-        done(&to, &format!("POST keys/{kind}/import"), json!({ "type": kind, "ciphertext": wrapped }));
+        done(&to, &format!("POST keys/{kind}/import"), json!({ "type": name, "parameter_set": set, "ciphertext": wrapped }));
         let read = |mount: &TestMount| TransitKeyVersion::decode(mount.records()[&format!("versions/{kind}/1")].as_slice()).unwrap();
-        assert!(read(&from).key == read(&to).key, "{kind}");
+        assert!(read(&from).key == read(&to).key && read(&from).public_key == read(&to).public_key, "{kind}");
         refused(&to, &format!("POST keys/{kind}/rotate"), json!({}), "does not allow rotation");
     }
     let wrapped = data(&from, "GET byok-export/other/ed25519", Value::Null)["keys"]["1"].clone();
@@ -569,6 +629,34 @@ fn a_key_has_its_certificate() {
         create(&mount, "other", "ecdsa-p256", json!({}));
         refused(&mount, "POST keys/other/set-certificate", json!({ "certificate_chain": certificate }), "does not match");
     }
+}
+
+#[test]
+fn an_ml_dsa_key_signs_its_request_and_has_its_certificate() {
+    use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
+    struct Public(Vec<u8>);
+    impl rcgen::PublicKeyData for Public {
+        fn der_bytes(&self) -> &[u8] {
+            &self.0
+        }
+
+        fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
+            &rcgen::PKCS_ML_DSA_65
+        }
+    }
+    let mount = mount();
+    create(&mount, "k", "mldsa-65", json!({}));
+    let der = pem::parse(text(&data(&mount, "POST keys/k/csr", json!({}))["csr"])).unwrap().into_contents();
+    let request = X509CertificationRequest::from_der(&der).unwrap().1;
+    let signature = format!("vault:v1:{}", STANDARD.encode(&request.signature_value.data));
+    let signed = json!({ "input": STANDARD.encode(request.certification_request_info.raw), "signature": signature });
+    assert_eq!(data(&mount, "POST verify/k", signed), json!({ "valid": true }));
+
+    let public = Public(request.certification_request_info.subject_pki.subject_public_key.data.to_vec());
+    let authority = rcgen::KeyPair::generate().unwrap();
+    let issuer = rcgen::Issuer::new(rcgen::CertificateParams::default(), &authority);
+    let certificate = rcgen::CertificateParams::default().signed_by(&public, &issuer).unwrap().pem();
+    done(&mount, "POST keys/k/set-certificate", json!({ "certificate_chain": certificate }));
 }
 
 /// With Ed25519, a private key in PKCS #8 ends in 32 bytes like a public one.

@@ -19,6 +19,7 @@ use crate::external::ExternalVersion;
 use crate::hash::HashFunction;
 use crate::invalid;
 use crate::key_type::{HMAC_KEY_BYTES_MAX, HMAC_KEY_BYTES_MIN, KeyType, MlDsa, MlKem};
+use crate::ml_dsa::{self, MU_BYTES};
 use crate::rsa_key::{self, Padding, RsaKey};
 use crate::slh_dsa::SlhDsa;
 
@@ -87,8 +88,19 @@ pub(crate) struct SignatureOptions {
     pub(crate) hash: Option<HashFunction>,
     /// The input is a digest already.
     pub(crate) is_prehashed: bool,
+    /// The input is the μ of ML-DSA.
+    pub(crate) is_mu: bool,
     pub(crate) padding: Padding,
     pub(crate) marshaling: Marshaling,
+}
+
+/// What is signed or verified.
+pub(crate) struct Signable {
+    pub(crate) bytes: Zeroizing<Vec<u8>>,
+    /// For keys with derivation.
+    pub(crate) derivation: Zeroizing<Vec<u8>>,
+    /// Of ML-DSA and SLH-DSA: what the signature is for. Empty for all other types.
+    pub(crate) signature_context: Zeroizing<Vec<u8>>,
 }
 
 /// A signature, and of derived keys the public key that belongs to it.
@@ -163,8 +175,12 @@ pub(crate) fn from_private(context: &Context<'_>, kind: KeyType, mut key: Vec<u8
             pair.public_key().as_ref().to_vec()
         }
         KeyType::SlhDsa(set) => set.public_of(&key).ok_or_else(wrong)?,
-        // Its public half does not follow from the form in which AWS-LC stores it.
-        KeyType::MlKem(_) | KeyType::External => return Err(wrong()),
+        KeyType::MlKem(set) => {
+            let public_key = set.public_of(&key).ok_or_else(wrong)?.to_vec();
+            let pair = TransitKeyVersion { key: key.clone(), public_key, ..TransitKeyVersion::default() };
+            KeyVersion::new(kind, 1, pair).ok_or_else(wrong)?.stored.public_key
+        }
+        KeyType::External => return Err(wrong()),
     };
     Ok(new_version(context, kind, key, public))
 }
@@ -304,14 +320,8 @@ impl KeyVersion {
     }
 
     /// Signs.
-    pub(crate) fn sign(
-        &self,
-        key: &TransitKey,
-        rng: &dyn Rng,
-        context: &[u8],
-        input: &[u8],
-        options: SignatureOptions,
-    ) -> Result<Signature, Error> {
+    pub(crate) fn sign(&self, key: &TransitKey, rng: &dyn Rng, input: &Signable, options: SignatureOptions) -> Result<Signature, Error> {
+        let Signable { bytes: input, derivation: context, signature_context } = input;
         if self.stored.key.is_empty() {
             return invalid("requested version for signing does not contain a private part");
         }
@@ -329,26 +339,21 @@ impl KeyVersion {
                 Ok(alone(pair.sign(input).as_ref().to_vec()))
             }
             Material::MlDsa(set) => {
-                let pair = PqdsaKeyPair::from_seed(set.signing(), &self.stored.key).map_err(|_| Error::Malformed)?;
-                let mut signature = vec![0; set.signing().signature_len()];
-                let length = pair.sign(input, &mut signature).map_err(|_| Error::Internal)?;
-                signature.truncate(length);
-                Ok(alone(signature))
+                let wrong_length = |_| Error::Invalid(format!("external ML-DSA mu must be {MU_BYTES} bytes, got {}", input.len()));
+                let message = match options.is_mu {
+                    true => ml_dsa::Message::Mu(input.as_slice().try_into().map_err(wrong_length)?),
+                    false => ml_dsa::Message::Plain { bytes: input, context: signature_context },
+                };
+                set.sign(&self.stored.key, rng, message).map(alone).ok_or(Error::Malformed)
             }
-            Material::SlhDsa(set) => set.sign(&self.stored.key, rng, input, true).map(alone).ok_or(Error::Malformed),
+            Material::SlhDsa(set) => set.sign(&self.stored.key, rng, input, signature_context, true).map(alone).ok_or(Error::Malformed),
             _ => Err(Error::Internal),
         }
     }
 
     /// Whether a signature is that of the input.
-    pub(crate) fn verify(
-        &self,
-        key: &TransitKey,
-        context: &[u8],
-        input: &[u8],
-        signature: &[u8],
-        options: SignatureOptions,
-    ) -> Result<bool, Error> {
+    pub(crate) fn verify(&self, key: &TransitKey, signed: &Signable, signature: &[u8], options: SignatureOptions) -> Result<bool, Error> {
+        let Signable { bytes: input, derivation: context, signature_context } = signed;
         match &self.material {
             Material::Rsa(rsa) => rsa.verify(options.hash, options.padding, &options.digest(input)?, signature),
             Material::Ecdsa(ecdsa) => ecdsa.verify(options.marshaling, &options.digest(input)?, signature),
@@ -356,13 +361,10 @@ impl KeyVersion {
                 let public = self.ed25519_public(key, context)?;
                 Ok(UnparsedPublicKey::new(&ED25519, public).verify(input, signature).is_ok())
             }
-            Material::MlDsa(set) => {
-                let public = ParsedPublicKey::new(set.verification(), &self.stored.public_key).map_err(|_| Error::Malformed)?;
-                Ok(public.verify_sig(input, signature).is_ok())
-            }
-            Material::SlhDsa(set) => Ok(set.verify(&self.stored.public_key, input, signature)),
+            Material::MlDsa(set) => Ok(set.verify(&self.stored.public_key, input, signature_context, signature)),
+            Material::SlhDsa(set) => Ok(set.verify(&self.stored.public_key, input, signature_context, signature)),
             Material::External(external) => match &external.public {
-                Some(public) => public.verify(key, context, input, signature, options),
+                Some(public) => public.verify(key, signed, signature, options),
                 None => invalid(format!("key type {} does not support verification", external.kind.name().0)),
             },
             _ => Err(Error::Internal),

@@ -36,6 +36,17 @@ impl ConfiguredSeals {
         self.current.iter().filter(|seal| !seals.has(&***seal)).cloned().collect()
     }
 
+    /// Those of [`ConfiguredSeals::missing_in`] that follow `seal`: itself with a new key, or the current one of its kind if it is being replaced.
+    /// Never one that a quorum has removed.
+    pub(crate) fn successors_missing_in(&self, seals: &Seals, seal: &dyn Seal) -> Vec<Arc<dyn Seal>> {
+        let is_replaced = self.is_previous(seal.id());
+        let follows = |other: &Arc<dyn Seal>| match is_replaced {
+            true => other.kind() == seal.kind() && !seals.removed().iter().any(|removed| removed == other.id()),
+            false => other.id() == seal.id(),
+        };
+        self.missing_in(seals).into_iter().filter(follows).collect()
+    }
+
     /// Whether a migration would change `seals`.
     pub(crate) fn differ_from(&self, seals: &Seals) -> bool {
         !self.missing_in(seals).is_empty() || self.disabled.iter().any(|id| seals.has_id(id))

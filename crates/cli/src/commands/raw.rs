@@ -40,8 +40,15 @@ pub(crate) async fn read(client: &Client, printer: &Printer, args: &Read) -> Res
 pub(crate) async fn write(client: &Client, printer: &Printer, args: &Write) -> Result<(), Fault> {
     let path = args.path.as_str();
     let fields = data::given(&args.data)?;
-    let response = client.request(Method::Put, path).body(&fields).send().await;
-    let response = response.map_err(|error| Fault::from(error).during(&format!("write {path}")))?;
+    let response = client.request(Method::Put, path).body(&fields).accept(&[400]).send().await;
+    let failed = |error| Fault::from(error).during(&format!("write {path}"));
+    let response = response.map_err(failed)?;
+    if response.status() == 400 {
+        // A batch of which some inputs have failed is a 400 that has data.
+        let results = Answer::of(&response).ok().flatten().filter(|answer| answer.whole.get("data").is_some_and(Value::is_object));
+        show(printer, &results.ok_or_else(|| failed(response.refusal()))?)?;
+        return Err(Fault::server(format!("write {path}: some inputs have failed; their results say why")));
+    }
     match Answer::of(&response)? {
         Some(answer) => show(printer, &answer),
         None => printer.done(&format!("Success! Data written to: {path}")),

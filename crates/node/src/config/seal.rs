@@ -1,7 +1,7 @@
 //! The shape of `seal` blocks: the seals by which a node unseals itself, and whether open peers open it.
 //!
 //! Always: a static key, a PIN or a token is named by file or environment variable, and checked when the configuration is; it is read again whenever it is
-//! needed, kept nowhere, and in no message.
+//! needed, kept nowhere, and in no message. Only a PIN that is typed at the start is kept in memory.
 //! Knows nothing of what the seals open. A new kind is one line in [`seals()`], and a function that makes a [`ConfiguredSeal`] of its block.
 
 mod device;
@@ -14,7 +14,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ::seals::{KeyName, SecretSource};
 use barrier::{ConfiguredSeals, KeySource, Rejoin, SEALS_OF_ONE_KIND_MAX, Seal, StaticSeal};
@@ -60,6 +60,23 @@ pub struct ConfiguredSeal {
     priority: u64,
     /// Of a seal in an HSM: its key there.
     hsm_key: Option<KeyName>,
+    /// Of a seal with `pin = "prompt://"`.
+    pin_prompt: Option<PinPrompt>,
+}
+
+/// The PIN of a seal that an operator types when the node starts. Clones share it.
+#[derive(Clone, Default)]
+pub struct PinPrompt(Arc<OnceLock<Zeroizing<Vec<u8>>>>);
+
+impl PinPrompt {
+    /// Keeps what was typed, for as long as the node runs. Only the first answer counts.
+    pub fn answer(&self, pin: &[u8]) {
+        self.0.get_or_init(|| Zeroizing::new(pin.to_vec()));
+    }
+
+    fn into_source(self) -> SecretSource {
+        Box::new(move || Ok(self.0.get().ok_or("no PIN was typed (restart the node)")?.clone()))
+    }
 }
 
 /// A seal that the next migration removes.
@@ -118,7 +135,14 @@ fn quoted(path: &std::path::Path) -> String {
 impl ConfiguredSeal {
     /// `settings` says where the seal is, never what its key or PIN is.
     fn new(seal: impl Seal + 'static, settings: &impl fmt::Debug, is_previous: bool) -> ConfiguredSeal {
-        ConfiguredSeal { seal: Arc::new(seal), settings: format!("{settings:?}"), is_previous, priority: 0, hsm_key: None }
+        ConfiguredSeal {
+            seal: Arc::new(seal),
+            settings: format!("{settings:?}"),
+            is_previous,
+            priority: 0,
+            hsm_key: None,
+            pin_prompt: None,
+        }
     }
 
     /// The label of its block.
@@ -159,6 +183,11 @@ impl SealConfig {
     /// The keys in HSMs that unseal this node.
     pub fn hsm_keys(&self) -> impl Iterator<Item = &KeyName> {
         self.seals.iter().filter_map(|seal| seal.hsm_key.as_ref())
+    }
+
+    /// The seals whose PIN must be asked for before the node starts, by their names.
+    pub fn pin_prompts(&self) -> impl Iterator<Item = (&str, &PinPrompt)> {
+        self.seals.iter().filter_map(|seal| Some((seal.id(), seal.pin_prompt.as_ref()?)))
     }
 
     /// The same as the barrier takes it.

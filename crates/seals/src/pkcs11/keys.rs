@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use backend::{Error, HsmKey, KeyAnswer, KeyUse};
+use backend::{Error, HsmKey, HsmRevisions, KeyAnswer, KeyUse};
 use crypto::rng::generate_bytes;
 use crypto::{MacKey, SecretBytes, Zeroizing};
 use tokio::sync::Semaphore;
@@ -20,7 +20,7 @@ use super::{KeyName, Mechanism, OaepHash, Pkcs11Settings, TokenName, Worker};
 
 /// Workers, and so sessions, for each token at this node.
 const WORKERS_MAX: usize = 4;
-/// Tokens that are remembered. Of more, those that nobody uses are forgotten.
+/// Tokens that are remembered for each namespace. Of more, those that nobody uses are forgotten.
 const TOKENS_MAX: usize = 64;
 /// How long a request waits for its turn and its answer.
 const CALL_MAX: Duration = Duration::from_secs(15);
@@ -36,8 +36,12 @@ pub struct HsmKeys {
     reserved: Vec<ReservedKey>,
     /// Recognises a token and its PIN without keeping them.
     mark: MacKey,
-    tokens: Mutex<HashMap<[u8; 32], Arc<Token>>>,
+    /// By namespace, so that none can push out the sessions and refusals of another.
+    tokens: Mutex<HashMap<String, Tokens>>,
 }
+
+/// By the mark of token and PIN.
+type Tokens = HashMap<[u8; 32], Arc<Token>>;
 
 /// A token, with one PIN.
 struct Token {
@@ -51,7 +55,7 @@ struct Token {
 
 /// A PIN that the token has refused.
 struct Refusal {
-    /// Of the settings at that time.
+    /// Of the cluster's state at that time. Only settings that were written later make a node try again, whichever key they are for.
     revision: u64,
     text: String,
 }
@@ -63,16 +67,16 @@ impl HsmKeys {
         HsmKeys { reserved, mark: MacKey::new(&generate_bytes(&crypto::OsRng::new())), tokens: Mutex::default() }
     }
 
-    /// Has a key used, by the library at this path. `shows_tokens`: an error may name the other tokens.
+    /// Has a key used, by the library at this path. Errors name the other tokens only in the root namespace, whose path is empty.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the HSM or its settings refuse. [`Error::Unavailable`]: the HSM is away.
-    pub async fn use_key(&self, library: &Path, key: &HsmKey, shows_tokens: bool, usage: KeyUse<'_>) -> Result<KeyAnswer, Error> {
+    pub async fn use_key(&self, library: &Path, namespace: &str, key: &HsmKey, usage: KeyUse<'_>) -> Result<KeyAnswer, Error> {
         let mut request = request(library, key, usage)?;
-        request.shows_tokens = shows_tokens;
+        request.shows_tokens = namespace.is_empty();
         request.reserved.clone_from(&self.reserved);
-        let token = self.token(library, key);
-        let answered = tokio::time::timeout(CALL_MAX, token.ask(&request, key.revision)).await;
+        let token = self.token(library, namespace, key);
+        let answered = tokio::time::timeout(CALL_MAX, token.ask(&request, key.revisions)).await;
         let answer = answered.unwrap_or_else(|_| Err(format!("no answer within {} s", CALL_MAX.as_secs())));
         let mut answer = answer.map_err(|text| Error::Unavailable(format!("the HSM is not available: {text}")))?;
         let text = std::mem::take(&mut answer.text);
@@ -96,13 +100,13 @@ impl HsmKeys {
 
     /// Ends the workers that wait for requests, and so their sessions.
     pub fn log_out(&self) {
-        for token in self.tokens.lock().unwrap_or_else(PoisonError::into_inner).values() {
+        for token in self.tokens.lock().unwrap_or_else(PoisonError::into_inner).values().flat_map(Tokens::values) {
             // A worker ends when its connection is closed.
             token.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
         }
     }
 
-    fn token(&self, library: &Path, key: &HsmKey) -> Arc<Token> {
+    fn token(&self, library: &Path, namespace: &str, key: &HsmKey) -> Arc<Token> {
         let mut name = Zeroizing::new(Vec::new());
         let text = |text: &Option<String>| text.as_ref().map(|text| text.as_bytes().to_vec());
         let parts = [
@@ -118,7 +122,8 @@ impl HsmKeys {
             name.extend(length.to_be_bytes());
             name.extend(part.iter().flat_map(|part| part.iter()));
         }
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut namespaces = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        let tokens = namespaces.entry(namespace.to_owned()).or_default();
         if tokens.len() >= TOKENS_MAX {
             tokens.retain(|_, token| Arc::strong_count(token) > 1);
         }
@@ -134,8 +139,8 @@ impl HsmKeys {
 }
 
 impl Token {
-    /// An error text if no worker answers. `revision` is that of the settings.
-    async fn ask(self: &Arc<Token>, request: &Request, revision: u64) -> Result<Answer, String> {
+    /// An error text if no worker answers.
+    async fn ask(self: &Arc<Token>, request: &Request, revisions: HsmRevisions) -> Result<Answer, String> {
         let _turn = self.turns.acquire().await.map_err(|error| error.to_string())?;
         let mut fresh = 0;
         loop {
@@ -148,7 +153,7 @@ impl Token {
                     fresh += 1;
                     // It goes on if nobody waits any more: SoftHSM writes its token at each login, and loses it if it is killed then.
                     let (token, first) = (Arc::clone(self), request.log_in());
-                    let login = self.logins.spawn(tokio::time::timeout(CALL_MAX, async move { token.log_in(&first, revision).await }));
+                    let login = self.logins.spawn(tokio::time::timeout(CALL_MAX, async move { token.log_in(&first, revisions).await }));
                     match login.await.map_err(|error| error.to_string())?.map_err(|_| "the login takes too long".to_owned())? {
                         Ok(Ok(worker)) => self.ask_by(worker, request).await,
                         Ok(Err(answer)) => Ok(answer),
@@ -169,7 +174,7 @@ impl Token {
     /// A worker that has served before. Those that have ended are forgotten.
     fn take_idle(&self) -> Option<Worker> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain_mut(|worker| matches!(worker.child.try_wait(), Ok(None)));
+        idle.retain_mut(|worker| matches!(worker.process.child().try_wait(), Ok(None)));
         idle.pop()
     }
 
@@ -183,20 +188,23 @@ impl Token {
     }
 
     /// A new worker, logged in; or what the token has answered instead.
-    async fn log_in(&self, first: &Request, revision: u64) -> Result<Result<Worker, Answer>, String> {
+    async fn log_in(&self, first: &Request, revisions: HsmRevisions) -> Result<Result<Worker, Answer>, String> {
         // The others wait: tokens lock after a few wrong PINs.
         let _login = self.login.lock().await;
         if let Some(refusal) = &*self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
-            && refusal.revision == revision
+            && refusal.revision >= revisions.settings
         {
             return Ok(Err(Answer::failed(Outcome::PinRefused, refusal.text.clone())));
         }
         let mut worker = Worker::start().map_err(|error| error.to_string())?;
         let answer = worker.ask(first).await.map_err(|error| error.to_string())?;
         match answer.outcome() {
-            Some(Outcome::Done) => return Ok(Ok(worker)),
+            Some(Outcome::Done) => {
+                *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = None;
+                return Ok(Ok(worker));
+            }
             Some(Outcome::PinRefused) => {
-                let refusal = Refusal { revision, text: answer.text.clone() };
+                let refusal = Refusal { revision: revisions.state, text: answer.text.clone() };
                 *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(refusal);
             }
             _ => {}

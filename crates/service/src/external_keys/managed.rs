@@ -12,7 +12,7 @@ use proto::stored::ManagedKey;
 use serde_json::json;
 use types::Revision;
 
-use super::{ConfigSettings, KeySettings, PLUGIN, REDACTED, ShortName, check_same_key, fresh_number, hsm_key};
+use super::{ConfigSettings, KeySettings, PLUGIN, ShortName, UNWRITTEN, check_same_key, hsm_key};
 use crate::mount::Mount;
 use crate::namespace::Namespace;
 use crate::outcome::{Scope, ServiceContext, SystemRoute, delete, list, read, write};
@@ -26,6 +26,11 @@ const MECHANISMS: [(&str, u64, &str); 5] = [
     ("CKM_ECDSA", 0x1041, "ecdsa"),
     ("CKM_AES_GCM", 0x1087, "aes"),
 ];
+
+/// What Vault can allow a key. Only `encrypt`, `decrypt` and `sign` reach an HSM here.
+const USAGES: [&str; 8] = ["encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "mac", "generate_random"];
+/// What is shown in place of a PIN, as in Vault.
+const REDACTED: &str = "redacted";
 
 request! {
     /// Lists the names of all managed keys.
@@ -59,6 +64,16 @@ request! {
         body any_mount: Option<bool>,
         /// Only false: create the key with the vendor's tool.
         body allow_generate_key: Option<bool>,
+        /// Only false: keys are never written to the HSM.
+        body allow_store_key: Option<bool>,
+        /// Only false.
+        body allow_replace_key: Option<bool>,
+        /// What the HSM may be asked to do with the key: encrypt, decrypt and sign. By default all of it. Vault's other usages are accepted, and allow nothing.
+        body usages: Option<Vec<String>>,
+        /// The bits that the key must have, if it is one of AES or RSA.
+        body key_bits: Option<u64>,
+        /// The curve that the key must have: P256, P384 or P521.
+        body curve: Option<String>,
         /// Whether the key is looked for in the HSM first. True by default.
         body verify: Option<bool>,
     }
@@ -91,10 +106,40 @@ fn is_allowed(key: &ManagedKey, name: &str, mount: &Mount) -> bool {
 }
 
 /// The key of this name, if the mount with this UUID may use it.
-pub(super) fn find_allowed(records: &Records, namespace: &Namespace, mount_uuid: &str, name: &str) -> Result<Option<HsmKey>, Error> {
+pub(super) fn find_allowed(
+    records: &Records,
+    namespace: &Namespace,
+    mount_uuid: &str,
+    name: &str,
+    usage: KeyUse<'_>,
+) -> Result<Option<HsmKey>, Error> {
     let (managed, revision) = records.view.record::<ManagedKey>(&folder(namespace).join(name))?;
     let may_use = records.mounts(namespace)?.iter().any(|mount| mount.uuid == mount_uuid && is_allowed(&managed, name, mount));
-    Ok(managed.config.zip(managed.key).filter(|_| may_use).map(|(config, key)| hsm_key(&config, revision, &key)))
+    let Some((config, key)) = managed.config.zip(managed.key).filter(|_| may_use) else { return Ok(None) };
+    let needed = match usage {
+        KeyUse::LogIn | KeyUse::Describe => None,
+        KeyUse::Encrypt { .. } => Some("encrypt"),
+        KeyUse::Decrypt { .. } => Some("decrypt"),
+        KeyUse::Sign { .. } => Some("sign"),
+    };
+    if let Some(needed) = needed.filter(|needed| !managed.usages.is_empty() && !managed.usages.iter().any(|allowed| allowed == needed)) {
+        return Err(Error::Invalid(format!("the managed key {name} may not {needed} (add that to its usages)")));
+    }
+    hsm_key(records, &config, revision, &key).map(Some)
+}
+
+/// Refuses a key of the type `kind` if the settings describe another one.
+fn check_fits(managed: &ManagedKey, kind: &str) -> Result<(), Error> {
+    let bits = managed.key_bits;
+    let fits = [
+        ("mechanism", kind.starts_with(key_types_of(&managed.mechanism)?)),
+        ("key_bits", bits == 0 || kind == format!("rsa-{bits}") || kind.starts_with(&format!("aes{bits}-"))),
+        ("curve", managed.curve.is_empty() || kind == format!("ecdsa-{}", managed.curve.to_ascii_lowercase())),
+    ];
+    match fits.into_iter().find(|(_, fits)| !fits) {
+        Some((name, _)) => Err(Error::in_field(name, &format!("does not fit the key, which is of the type {kind}"))),
+        None => Ok(()),
+    }
 }
 
 fn is_used(scope: &Scope<'_>, name: &str, key: &ManagedKey) -> Result<bool, Error> {
@@ -125,11 +170,17 @@ fn key_types_of(mechanism: &str) -> Result<&'static str, Error> {
 impl WriteKey {
     /// The record as it is to be. What is not given stays.
     fn apply(&self, before: ManagedKey) -> Result<ManagedKey, Error> {
-        if self.allow_generate_key == Some(true) {
-            return Err(Error::in_field(
-                "allow_generate_key",
-                "is not supported: create the key with the vendor's tool, and leave this out",
-            ));
+        let writes = [
+            ("allow_generate_key", self.allow_generate_key),
+            ("allow_store_key", self.allow_store_key),
+            ("allow_replace_key", self.allow_replace_key),
+        ];
+        if let Some((name, _)) = writes.into_iter().find(|(_, allowed)| *allowed == Some(true)) {
+            return Err(Error::in_field(name, "is not supported: create the key with the vendor's tool, and leave this out"));
+        }
+        let usages: Vec<String> = self.usages.as_ref().unwrap_or(&before.usages).iter().map(|usage| usage.to_ascii_lowercase()).collect();
+        if !usages.iter().all(|usage| USAGES.contains(&usage.as_str())) {
+            return Err(Error::in_field("usages", &format!("must be among {}", USAGES.join(", "))));
         }
         let (config, key) = (before.config.unwrap_or_default(), before.key.unwrap_or_default());
         if self.library.as_ref().unwrap_or(&config.library).is_empty() {
@@ -152,6 +203,9 @@ impl WriteKey {
             key: Some(which.apply(key)?),
             mechanism: self.mechanism.clone().unwrap_or(before.mechanism),
             any_mount: self.any_mount.unwrap_or(before.any_mount),
+            usages,
+            key_bits: self.key_bits.unwrap_or(before.key_bits),
+            curve: self.curve.clone().unwrap_or(before.curve),
             unknown_fields: before.unknown_fields,
         })
     }
@@ -171,7 +225,11 @@ impl Operation<ServiceContext> for ReadKey {
         let Some((config, key)) = managed.config.zip(managed.key) else { return Ok(Outcome::answer(Answer::NotFound)) };
         Ok(Outcome::data(&json!({
             "allow_generate_key": false,
+            "allow_replace_key": false,
+            "allow_store_key": false,
             "any_mount": managed.any_mount,
+            "curve": managed.curve,
+            "key_bits": managed.key_bits,
             "key_id": super::shown_id(&key),
             "key_label": key.label,
             "library": config.library,
@@ -182,6 +240,7 @@ impl Operation<ServiceContext> for ReadKey {
             "slot": config.slot,
             "token_label": config.token_label,
             "type": PLUGIN,
+            "usages": managed.usages,
         })))
     }
 }
@@ -195,15 +254,15 @@ impl Operation<ServiceContext> for WriteKey {
         if managed.key != before.key {
             check_unused(scope, &self.name.0, &before)?;
         }
-        let key_types = key_types_of(&managed.mechanism)?;
-        let in_hsm = |managed: &ManagedKey, revision| Some(hsm_key(managed.config.as_ref()?, revision, managed.key.as_ref()?));
-        // No revision, so that a corrected PIN is tried.
-        if let Some(key) = in_hsm(&managed, Revision(fresh_number(scope))).filter(|_| self.verify.unwrap_or(true)) {
+        key_types_of(&managed.mechanism)?;
+        let in_hsm = |managed: &ManagedKey, revision| {
+            let both = managed.config.as_ref().zip(managed.key.as_ref());
+            both.map(|(config, key)| hsm_key(&scope.records, config, revision, key)).transpose()
+        };
+        if let Some(key) = in_hsm(&managed, UNWRITTEN)?.filter(|_| self.verify.unwrap_or(true)) {
             let found = scope.node.outbound().use_hsm_key(scope.namespace.path.as_str(), &key, KeyUse::Describe).await?;
-            if !found.kind.starts_with(key_types) {
-                return Err(Error::in_field("mechanism", &format!("does not fit the key, which is of the type {}", found.kind)));
-            }
-            if let Some(old) = in_hsm(&before, revision)
+            check_fits(&managed, &found.kind)?;
+            if let Some(old) = in_hsm(&before, revision)?
                 && is_used(scope, &self.name.0, &before)?
             {
                 check_same_key(scope, &self.name.0, &old, &key).await?;
@@ -256,7 +315,9 @@ mod tests {
         write("sys/mounts/transit/tune", json!({ "allowed_managed_keys": "m" })).await.unwrap();
         assert_eq!(write("transit/keys/m", new.clone()).await.unwrap()["type"], "managed_key");
         assert_eq!(write("transit/encrypt/m", text.clone()).await.unwrap()["ciphertext"], "vault:v1:Y2Jh");
-        assert_eq!(write("transit/keys/m/rotate", json!({ "managed_key_name": "m" })).await.unwrap()["latest_version"], 2);
+        write(KEY, json!({ "usages": "encrypt" })).await.unwrap();
+        write("transit/encrypt/m", text.clone()).await.unwrap();
+        assert!(write("transit/decrypt/m", json!({ "ciphertext": "vault:v1:Y2Jh" })).await.unwrap_err().contains("may not decrypt"));
         assert!(write(KEY, json!({ "key_label": "other" })).await.unwrap_err().contains("mounts may use"));
         assert!(world.ask(Verb::Delete, KEY, Value::Null).await.is_err());
         write(KEY, json!({ "pin": "5678" })).await.unwrap();
@@ -280,6 +341,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_key_in_an_hsm_does_not_come_back_after_it_was_retired_trimmed_or_deleted() {
+        let (world, _) = granted().await;
+        let write = async |path: &str, body: Value| world.ask(Verb::Write, path, body).await.map_err(|error| error.to_string());
+        let named = |name: &str| json!({ "type": "managed_key", "managed_key_name": name });
+        let is_refused = async |path: &str, name: &str| write(path, named(name)).await.unwrap_err().contains("was used for a version");
+        for name in ["old", "new"] {
+            let key = json!({ "library": "l", "token_label": "t", "key_label": name, "any_mount": true });
+            write(&format!("sys/managed-keys/pkcs11/{name}"), key).await.unwrap();
+        }
+        write("transit/keys/pay", named("old")).await.unwrap();
+        assert!(is_refused("transit/keys/pay/rotate", "old").await);
+        assert_eq!(write("transit/keys/pay/rotate", named("new")).await.unwrap()["latest_version"], 2);
+        let settings = json!({ "min_decryption_version": 2, "min_encryption_version": 2, "deletion_allowed": true });
+        write("transit/keys/pay/config", settings).await.unwrap();
+        write("transit/keys/pay/trim", json!({ "min_available_version": 2 })).await.unwrap();
+        assert!(is_refused("transit/keys/pay/rotate", "old").await);
+        world.ask(Verb::Delete, "transit/keys/pay", Value::Null).await.unwrap();
+        assert!(is_refused("transit/keys/pay", "old").await && is_refused("transit/keys/pay", "new").await);
+    }
+
+    #[tokio::test]
     async fn what_a_managed_key_cannot_mean_is_refused() {
         let (world, _) = granted().await;
         for (name, value, words) in [
@@ -287,6 +369,10 @@ mod tests {
             ("mechanism", "CKM_ECDSA", "does not fit the key"),
             ("mechanism", "0x9999", "must be one of"),
             ("allow_generate_key", "true", "vendor's tool"),
+            ("allow_store_key", "true", "vendor's tool"),
+            ("usages", "encrypt,fly", "must be among"),
+            ("key_bits", "128", "key_bits does not fit"),
+            ("curve", "P256", "curve does not fit"),
         ] {
             let mut body = json!({ "library": "l", "token_label": "t", "key_label": "k" });
             body[name] = json!(value);

@@ -54,7 +54,8 @@ pub(super) fn seal(block: &Block<'_, '_>, config: &mut SealConfig) -> Option<()>
     }
     // Each is read before any is missed, so that all mistakes are reported together.
     let (library, token, key) = (library(block), token(block), key(block));
-    let (mechanism, pin) = (mechanism(block), block.secret("pin", "HSM_PIN"));
+    let pin_prompt = (block.section.has("pin") && block.section.text("pin") == Some("prompt://")).then(super::PinPrompt::default);
+    let (mechanism, pin) = (mechanism(block), if pin_prompt.is_some() { Some(None) } else { block.secret("pin", "HSM_PIN") });
     let disable_software_encryption = block.boolean("disable_software_encryption", "HSM_DISABLE_SOFTWARE_ENCRYPTION");
     let generate_key = block.boolean("generate_key", "HSM_GENERATE_KEY");
     let settings = Pkcs11Settings {
@@ -70,9 +71,10 @@ pub(super) fn seal(block: &Block<'_, '_>, config: &mut SealConfig) -> Option<()>
         return None;
     }
     let pin = pin?;
-    let (shown, hsm_key) = ((settings.clone(), pin.clone(), priority), Some(settings.key.clone()));
-    let seal = Pkcs11Seal::new(id, settings, pin.map(|place| place.into_source()));
-    add(config, ConfiguredSeal { priority, hsm_key, ..ConfiguredSeal::new(seal, &shown, false) });
+    let (shown, hsm_key) = ((settings.clone(), pin.clone(), pin_prompt.is_some(), priority), Some(settings.key.clone()));
+    let source = pin.map(|place| place.into_source()).or_else(|| pin_prompt.clone().map(|prompt| prompt.into_source()));
+    let seal = Pkcs11Seal::new(id, settings, source);
+    add(config, ConfiguredSeal { priority, hsm_key, pin_prompt, ..ConfiguredSeal::new(seal, &shown, false) });
     Some(())
 }
 
