@@ -6,7 +6,6 @@
 //! relies on it must verify it. The certificate of a proxy is not that of the clients whose requests it passes on.
 
 mod activity;
-mod detach;
 mod ending;
 mod files;
 mod origin;
@@ -53,7 +52,6 @@ use crate::node_info::NodeInfo;
 use crate::room::Room;
 
 use activity::Activity;
-use detach::detach_head;
 use ending::EndAll;
 use origin::Origin;
 use unread::Unread;
@@ -122,6 +120,8 @@ pub(crate) fn serve<H: Health>(
     let mut builder = auto::Builder::new(TokioExecutor::new());
     // Hyper's own limit for headers would also end connections that wait for their next request.
     builder.http1().timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(HEADER_BUFFER_BYTES_MAX);
+    // `Watched` notices a client that has gone. Hyper would allocate a second read buffer for that, in each request.
+    builder.http1().half_close(true);
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -332,9 +332,6 @@ async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     let websocket = Arc::new(Mutex::new(None));
     let upgraded = Arc::clone(&websocket);
     let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
-        if request.version() < http::Version::HTTP_2 {
-            detach_head(&mut request);
-        }
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
         let upgraded = Arc::clone(&upgraded);
         // Over HTTP/2, a request that is not read ends alone. Who asks before sending a body (`Expect`) need not send it.
@@ -417,7 +414,7 @@ async fn only_when_woken(future: impl Future<Output = ()>) {
 /// How an HTTP/2 connection begins (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A connection that is closed when a request's headers do not come in time.
+/// A connection that is closed when a request's headers do not come in time, or when its client has gone while a request runs.
 ///
 /// Until it is clear whether it speaks HTTP/1.1 or HTTP/2, something must come. Over HTTP/1.1 a request must begin in time
 /// after its first byte. (Over HTTP/2 headers are bounded by their frames, and the peer must answer pings.)
@@ -429,6 +426,8 @@ struct Watched<S> {
     timer: Option<Pin<Box<tokio::time::Sleep>>>,
     /// When a request is dropped whose client has stopped sending.
     half_closed: Option<Pin<Box<tokio::time::Sleep>>>,
+    /// A byte that came while a request ran, and that hyper has not got yet.
+    read_ahead: Option<u8>,
     within: Duration,
     /// When the client must have read some of what is sent; `None` while it does.
     unread: Option<Pin<Box<tokio::time::Sleep>>>,
@@ -447,7 +446,17 @@ enum Protocol {
 impl<S> Watched<S> {
     fn new(stream: S, within: Duration, activity: Activity) -> Watched<S> {
         let deadline = Some(Instant::now() + within);
-        Watched { stream, deadline, timer: None, half_closed: None, within, unread: None, protocol: Protocol::Unclear(0), activity }
+        Watched {
+            stream,
+            deadline,
+            timer: None,
+            half_closed: None,
+            read_ahead: None,
+            within,
+            unread: None,
+            protocol: Protocol::Unclear(0),
+            activity,
+        }
     }
 
     /// Ends a write that has waited for too long.
@@ -495,12 +504,29 @@ impl<S> Watched<S> {
         let Some(deadline) = self.deadline else { return false };
         self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline))).as_mut().poll(context).is_ready()
     }
+}
 
-    /// Whether the end of the client's bytes must be kept from hyper for now. It would drop the request that is running.
-    fn delays_end(&mut self, context: &mut Context<'_>) -> bool {
-        matches!(self.protocol, Protocol::Http1)
-            && self.activity.is_busy()
-            && self.half_closed.get_or_insert_with(|| Box::pin(tokio::time::sleep(HALF_CLOSED_MAX))).as_mut().poll(context).is_pending()
+impl<S: AsyncRead + Unpin> Watched<S> {
+    /// Fails once the client of a running HTTP/1.1 request has sent its last byte [`HALF_CLOSED_MAX`] ago. That ends the request.
+    fn watch_client(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if !matches!(self.protocol, Protocol::Http1) || self.read_ahead.is_some() || !self.activity.is_busy() {
+            return Ok(());
+        }
+        let mut byte = [0];
+        let mut buffer = ReadBuf::new(&mut byte);
+        if Pin::new(&mut self.stream).poll_read(context, &mut buffer)?.is_pending() {
+            return Ok(());
+        }
+        if let [byte] = *buffer.filled() {
+            // Of the body, which hyper may be waiting for, or of the next request.
+            self.read_ahead = Some(byte);
+            context.waker().wake_by_ref();
+            return Ok(());
+        }
+        match self.half_closed.get_or_insert_with(|| Box::pin(tokio::time::sleep(HALF_CLOSED_MAX))).as_mut().poll(context) {
+            Poll::Pending => Ok(()),
+            Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the client has gone")),
+        }
     }
 }
 
@@ -508,12 +534,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         let before = buffer.filled().len();
-        let polled = Pin::new(&mut this.stream).poll_read(context, buffer);
+        let read_ahead = this.read_ahead.take_if(|_| buffer.remaining() > 0);
+        buffer.put_slice(read_ahead.as_slice());
+        let polled = match Pin::new(&mut this.stream).poll_read(context, buffer) {
+            Poll::Pending if read_ahead.is_some() => Poll::Ready(Ok(())),
+            polled => polled,
+        };
         match &polled {
             Poll::Pending if this.is_late(context) => {
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "no request came")));
             }
-            Poll::Ready(Ok(())) if buffer.filled().len() == before && this.delays_end(context) => return Poll::Pending,
             Poll::Ready(Ok(())) => {
                 // A byte at a time must not win more of it.
                 if this.is_late(context) {
@@ -527,13 +557,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.watch_write(context, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // Hyper flushes whenever it is polled.
+        self.watch_client(context)?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
@@ -588,6 +620,52 @@ mod tests {
         let mut server = Watched::new(server, HEADER_MAX, activity());
         let error = server.write_all(&[0; 4096]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    /// The client's end of a connection, and what serves it: each request is answered with its path, after so many milliseconds as that says.
+    fn served_slowly() -> (tokio::io::DuplexStream, impl Future<Output = hyper::Result<()>>) {
+        let ((client, server), activity) = (tokio::io::duplex(1024), activity());
+        let server = TokioIo::new(Watched::new(server, HEADER_MAX, activity.clone()));
+        let service = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
+            let running = activity.begin();
+            async move {
+                let path = request.uri().path().to_owned();
+                tokio::time::sleep(Duration::from_millis(path[1..].parse().unwrap())).await;
+                drop(running);
+                Ok::<_, Infallible>(Response::new(Body::from(path)))
+            }
+        });
+        (client, hyper::server::conn::http1::Builder::new().half_close(true).serve_connection(server, service))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_outlives_its_clients_last_byte_only_for_a_moment() {
+        for (millis, is_answered) in [(200, true), (300, false), (60_000, false)] {
+            let ((mut client, served), began) = (served_slowly(), Instant::now());
+            client.write_all(format!("GET /{millis} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
+            client.shutdown().await.unwrap();
+            let mut answer = String::new();
+            let _ = tokio::join!(served, client.read_to_string(&mut answer));
+            assert_eq!(answer.starts_with("HTTP/1.1 200"), is_answered, "{millis} ms");
+            assert!(began.elapsed() < 2 * HALF_CLOSED_MAX, "{millis} ms");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_comes_while_a_request_runs_is_the_next_one_and_has_its_time_limit() {
+        for (next, last_answer) in [("GET /7 HTTP/1.1\r\nconnection: close\r\n\r\n", "/7"), ("G", "/100")] {
+            let (mut client, served) = served_slowly();
+            let ask = async {
+                client.write_all(b"GET /100 HTTP/1.1\r\n\r\n").await.unwrap();
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                client.write_all(next.as_bytes()).await.unwrap();
+                let mut answers = String::new();
+                client.read_to_string(&mut answers).await.unwrap();
+                answers
+            };
+            let (_, answers) = tokio::time::timeout(Duration::from_secs(1), async { tokio::join!(served, ask) }).await.expect("it ends");
+            assert!(answers.ends_with(last_answer), "{answers}");
+        }
     }
 
     const HEADER_MAX: Duration = Duration::from_millis(50);

@@ -2,7 +2,7 @@
 //!
 //! Always: a request is listed exactly while it is under way, also when it is dropped half-way. Of its path only the first
 //! part is shown, and a second one below `sys/` and `auth/`: names of secrets, tokens and lease ids come after those. The list shares the
-//! request's own copy of the path.
+//! buffer that the path came in, which is the request's as long.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
