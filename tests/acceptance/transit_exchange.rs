@@ -76,7 +76,10 @@ async fn exchange(from: &Client, to: &Client, place: &str) {
         write(to, &format!("transit/restore/{name}"), backup).await;
         for version in [1, 2] {
             use_both(kind, purpose, &name, version, from, to).await;
-            use_both(kind, purpose, &name, version, to, from).await;
+            // OpenBao 2.7.2 panics when it signs with a restored key of ML-DSA, also with its own.
+            if !(kind.starts_with("mldsa") && place == "ours") {
+                use_both(kind, purpose, &name, version, to, from).await;
+            }
         }
     }
 }

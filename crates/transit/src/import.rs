@@ -23,7 +23,7 @@ use crate::key_type::KeyType;
 use crate::keys::NewKey;
 use crate::rsa_key::{RsaKey, oaep};
 use crate::version::{self, KeyVersion};
-use crate::{invalid, post_quantum};
+use crate::{invalid, post_quantum, slh_dsa};
 
 const WRAPPING_KEY: KeyType = KeyType::Rsa(4096);
 /// Bytes of what RSA-4096 has encrypted: the key that wraps the imported one.
@@ -207,6 +207,7 @@ impl Operation for Import {
             key_bytes: None,
         };
         let (kind, mut settings) = new.check()?;
+        let _turn = slh_dsa::take_turn(kind).await;
         if Key::find(context, &self.name)?.is_some() {
             return invalid("the import path cannot be used with an existing key; use import-version to rotate an existing imported key");
         }
@@ -243,6 +244,7 @@ impl Operation for ImportVersion {
             public_key: self.public_key.as_ref(),
             hash_function: self.hash_function.as_ref(),
         };
+        let _turn = slh_dsa::take_turn(key.kind).await;
         let version = imported.version(context, key.kind, key.settings.derived)?;
         let mut plan = Plan::new();
         let asked = self.version.map(|version| u32::try_from(version).unwrap_or(u32::MAX));

@@ -15,7 +15,7 @@ use crate::encoding::{decode_context, pem_text};
 use crate::external::HsmKeyName;
 use crate::key::{Key, key_record, schedule, version_record};
 use crate::key_type::{HMAC_KEY_BYTES_MAX, HMAC_KEY_BYTES_MIN, KeyType, MANAGED_KEY};
-use crate::{external, invalid, version};
+use crate::{external, invalid, slh_dsa, version};
 
 const AUTO_ROTATE_MIN: Duration = Duration::from_secs(3600);
 const DEFAULT_TYPE: &str = "aes256-gcm96";
@@ -290,6 +290,7 @@ impl Operation for Create {
             key_bytes: self.key_size,
         };
         let (kind, mut settings) = new.check()?;
+        let _turn = slh_dsa::take_turn(kind).await;
         if let Some(key) = Key::find(context, &self.name)? {
             let outcome = Outcome::data(&describe(context, &key, &[])?);
             return Ok(outcome.with_warning(format!("key {} already existed", self.name)));
@@ -413,7 +414,8 @@ impl Operation for Rotate {
         if self.hsm_key.reference()?.is_some() {
             return invalid(NOT_EXTERNAL);
         }
-        let (key, jobs) = key.rotate(context, false, &mut plan)?;
+        let _turn = slh_dsa::take_turn(key.kind).await;
+        let (key, jobs) = Key::existing(context, &self.name, "key not found")?.rotate(context, false, &mut plan)?;
         Ok(Outcome { jobs, ..changed(context, plan, &key)? })
     }
 }

@@ -277,8 +277,7 @@ impl Operation for Sign {
                 let bytes = input_of(&input.input, is_batch, "missing input")?;
                 let purpose = input.signature_context.as_ref().or(self.input.signature_context.as_ref());
                 let signed = signable(key.kind, options, bytes, &input.context, purpose)?;
-                let _turn = if matches!(key.kind, KeyType::SlhDsa(_)) { Some(slh_dsa::take_turn().await) } else { None };
-                // After the wait: this fails once the node is sealed.
+                let _turn = slh_dsa::take_turn(key.kind).await;
                 let version = key.version_for(context, self.key_version, "signing")?.version;
                 let signature = match version.external() {
                     Some(external) => {

@@ -11,6 +11,8 @@ use crypto::rng::LegacyRng;
 use fips205::traits::{KeyGen as _, SerDes as _, Signer as _, Verifier as _};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::key_type::KeyType;
+
 /// Inputs that one request may have signed: each takes up to five seconds, and its signature up to 50 KB.
 pub(crate) const BATCH_INPUTS_MAX: usize = 16;
 /// More than signing uses, with several copies of the largest signature.
@@ -57,13 +59,15 @@ fn apart<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Waits until fewer than half of this process's processors make signatures, and holds a place. Requests take turns, a signature at a time.
-pub(crate) async fn take_turn() -> SemaphorePermit<'static> {
+/// For a key of SLH-DSA: waits until fewer than half of this process's processors work with such keys, and holds a place. Requests take turns, a
+/// signature or a new key at a time. Read the key afterwards: that fails if the node was sealed meanwhile.
+pub(crate) async fn take_turn(kind: KeyType) -> Option<SemaphorePermit<'static>> {
     static TURNS: LazyLock<Semaphore> =
         LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2))));
+    let KeyType::SlhDsa(_) = kind else { return None };
     // Here a request ends that took too long, or whose client has gone.
     tokio::task::yield_now().await;
-    TURNS.acquire().await.expect("it is never closed")
+    Some(TURNS.acquire().await.expect("it is never closed"))
 }
 
 /// Does long work beside the other requests, and wipes the stack after it.
@@ -147,7 +151,9 @@ mod tests {
     #[tokio::test]
     async fn signatures_leave_processors_to_other_requests() {
         let (processors, mut turns) = (std::thread::available_parallelism().unwrap().get(), Vec::new());
-        while let Ok(turn) = tokio::time::timeout(std::time::Duration::from_millis(20), super::take_turn()).await {
+        while let Ok(turn) =
+            tokio::time::timeout(std::time::Duration::from_millis(20), super::take_turn(KeyType::SlhDsa(super::SlhDsa::Sha2_128F))).await
+        {
             turns.push(turn);
             assert!(turns.len() <= processors.div_ceil(2));
         }

@@ -176,7 +176,9 @@ pub(crate) fn from_private(context: &Context<'_>, kind: KeyType, mut key: Vec<u8
         }
         KeyType::SlhDsa(set) => set.public_of(&key).ok_or_else(wrong)?,
         KeyType::MlKem(set) => {
-            let public_key = set.public_of(&key).ok_or_else(wrong)?.to_vec();
+            let is_short =
+                || Error::Invalid("a private key of the type ml-kem must have its expanded form: a seed alone cannot be imported".into());
+            let public_key = set.public_of(&key).ok_or_else(is_short)?.to_vec();
             let pair = TransitKeyVersion { key: key.clone(), public_key, ..TransitKeyVersion::default() };
             KeyVersion::new(kind, 1, pair).ok_or_else(wrong)?.stored.public_key
         }
