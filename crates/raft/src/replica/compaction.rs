@@ -38,7 +38,7 @@ const SNAPSHOT_FRAMING_SHARE: u64 = 4;
 const LOG_SHARE: u64 = 8;
 /// The fraction of that size which a purge keeps, for followers that lag.
 const KEPT_SHARE: u64 = 4;
-/// A table to which nothing was applied for so many checks is idle.
+/// A table is idle if at most one entry was applied before each of so many checks. The leader writes one now and then by itself.
 const IDLE_CHECKS: u32 = 5;
 /// The pause after a merge that failed.
 const MERGE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -184,10 +184,10 @@ impl Compactor {
 
     /// Merges the table's files whenever that is due, until the node stops.
     pub(crate) async fn compact_table(self) {
-        let (mut applied_before, mut quiet_checks, mut pause) = (None, 0_u32, CHECK_INTERVAL);
+        let (mut applied_before, mut quiet_checks, mut pause) = (0, 0_u32, CHECK_INTERVAL);
         while self.tasks.sleep(pause).await {
-            let applied = self.replica.table.applied().position;
-            quiet_checks = if std::mem::replace(&mut applied_before, applied) == applied { quiet_checks.saturating_add(1) } else { 0 };
+            let applied = self.replica.table.applied().position.map_or(0, |position| position.index.0);
+            quiet_checks = if applied <= std::mem::replace(&mut applied_before, applied) + 1 { quiet_checks.saturating_add(1) } else { 0 };
             let options = CompactOptions { is_idle: quiet_checks >= IDLE_CHECKS, space_bytes: self.space_bytes() };
             // Closing the table ends a merge.
             let Some(Some(merged)) = self.tasks.until_stop(self.on_table(move |table| table.compact(options))).await else { return };
