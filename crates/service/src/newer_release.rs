@@ -474,7 +474,9 @@ async fn no_field_of_a_newer_release_is_lost_when_this_one_changes_a_record() {
     let managed = |pin: &str| json!({ "library": "l", "token_label": "t", "key_label": "k", "pin": pin });
     shared.write("sys/managed-keys/pkcs11/m", managed("1"), managed("2")).await;
     shared.ask(Verb::Write, "transit/keys/hsm", json!({ "type": "external-key", "external_key_ref": "hsm:k" })).await;
-    shared.ask(Verb::Write, "transit/keys/hsm/rotate", json!({ "external_key_ref": "hsm:k" })).await;
+    shared.ask(Verb::Write, "sys/external-keys/configs/hsm/keys/next", key("c")).await;
+    shared.ask(Verb::Write, "sys/external-keys/configs/hsm/keys/next/grants/transit", json!({})).await;
+    shared.ask(Verb::Write, "transit/keys/hsm/rotate", json!({ "external_key_ref": "hsm:next" })).await;
     shared.write("transit/config/keys", json!({ "disable_upsert": true }), json!({ "disable_upsert": false })).await;
     shared.ask(Verb::Write, "transit/keys/k", json!({})).await;
     shared.ask(Verb::Write, "transit/keys/k/config", json!({ "deletion_allowed": true })).await;

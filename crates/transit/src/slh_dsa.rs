@@ -65,6 +65,8 @@ pub(crate) async fn take_turn(kind: KeyType) -> Option<SemaphorePermit<'static>>
     static TURNS: LazyLock<Semaphore> =
         LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2))));
     let KeyType::SlhDsa(_) = kind else { return None };
+    // Without a runtime there are no other requests.
+    tokio::runtime::Handle::try_current().ok()?;
     // Here a request ends that took too long, or whose client has gone.
     tokio::task::yield_now().await;
     Some(TURNS.acquire().await.expect("it is never closed"))
