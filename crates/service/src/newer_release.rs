@@ -171,6 +171,8 @@ const WRITTEN_ONCE: &[&str] = &[
     "WebhookProgress",
     "WrappedAuth",
     "WrappedLeased",
+    // A reference to a key in an HSM is claimed once.
+    "TransitKeyOwner",
 ];
 
 /// Messages that the floors below change, by a copy of what was read or by `View::replace`: see the tests of the same name in `barrier` and `raft`.
