@@ -276,7 +276,7 @@ async fn seals_migrate_to_an_hsm_to_a_new_key_to_a_second_hsm_and_back() {
     restart_all(&mut cluster).await;
     await_open(&cluster).await;
 
-    // A new key: whoever is unsealed by the old one has it wrap the root key. Another seal in the configuration is not added with it.
+    // Key rotation: the node unseals with the old key and rewraps the root key with the new one. It must not add the second configured seal.
     let other = hsm.seal("two", "root-1", "priority = 2");
     cluster.reconfigure(&[0], &(hsm.seal("one", "root-2", "priority = 1") + &other));
     let before = cluster.nodes[0].trace().len() as u64;
