@@ -152,6 +152,12 @@ fn age(pid: u32) -> Duration {
     Duration::from_secs_f64((now - started / 100.0).max(0.0))
 }
 
+/// Whether a process exists and has not ended. One that has ended is listed until its parent asks for its exit status.
+fn is_running(pid: u32) -> bool {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().next()).is_some_and(|state| !matches!(state, "Z" | "X"))
+}
+
 /// The processes that a node has started.
 fn workers(node: u32) -> Vec<u32> {
     let stat = |pid: u32| fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
@@ -534,15 +540,16 @@ async fn transit_keys_in_an_hsm_sign_and_encrypt_though_their_library_is_killed(
         for (what, secret) in [("the private number", &number[number.len() - 32..]), ("the AES key", &aes[..])] {
             for node in &cluster.nodes {
                 let look = |place: &str, _, bytes: &[u8]| {
-                    let found = bytes.windows(secret.len()).any(|piece| piece == secret);
-                    assert!(!found, "{what} is in the memory of a node, in {place}");
+                    assert!(memchr::memmem::find(bytes, secret).is_none(), "{what} is in the memory of a node, in {place}");
                 };
                 assert!(crate::memory::each_piece(node.pid(), look) > 0);
             }
         }
     }
-    // Also a worker that does not end by itself.
-    let stopped = workers(cluster.nodes[0].pid()).into_iter().max_by_key(|pid| age(*pid)).unwrap();
+    // A seal also ends a worker that does not end by itself. The client has moved on from each node that answered 503, so any node may have it.
+    clients[0].transit("transit").sign("signer", b"text").await.unwrap();
+    let running = cluster.nodes.iter().flat_map(|node| workers(node.pid())).filter(|pid| is_running(*pid));
+    let stopped = running.min_by_key(|pid| age(*pid)).expect("the worker that has just signed");
     rustix::process::kill_process(rustix::process::Pid::from_raw(stopped as i32).unwrap(), rustix::process::Signal::STOP).unwrap();
     ask(0, "sys/seal", json!({})).await.unwrap();
     eventually("a sealed node has no session with the HSM", Duration::from_secs(30), async || {
