@@ -39,6 +39,15 @@ impl MlDsa {
         })
     }
 
+    /// Whether `expanded` is the private key that follows from `seed` (algorithms 6 and 24).
+    pub(crate) fn expands_to(self, seed: &[u8], expanded: &[u8]) -> bool {
+        with_private_key(|| match self {
+            MlDsa::MlDsa44 => expands_to::<MlDsa44>(seed, expanded),
+            MlDsa::MlDsa65 => expands_to::<MlDsa65>(seed, expanded),
+            MlDsa::MlDsa87 => expands_to::<MlDsa87>(seed, expanded),
+        })
+    }
+
     pub(crate) fn verify(self, public_key: &[u8], message: &[u8], context: &[u8], signature: &[u8]) -> bool {
         let verified = match self {
             _ if context.is_empty() => {
@@ -61,6 +70,12 @@ fn sign<P: MlDsaParams>(seed: &[u8], rng: &dyn Rng, message: Message<'_>) -> Opt
         Message::Mu(mu) => key.sign_mu_randomized(mu.into(), &mut LibraryRng(rng)),
     };
     Some(signature.ok()?.encode().to_vec())
+}
+
+#[inline(never)]
+#[expect(deprecated, reason = "the expanded form is only compared, not kept")]
+fn expands_to<P: MlDsaParams>(seed: &[u8], expanded: &[u8]) -> bool {
+    seed.try_into().is_ok_and(|seed| crypto::constant_time_eq(&ExpandedSigningKey::<P>::from_seed(seed).to_expanded(), expanded))
 }
 
 #[inline(never)]

@@ -47,7 +47,7 @@ pub(crate) fn encode_private(kind: KeyType, key: &[u8]) -> Option<Zeroizing<Vec<
     PrivateKeyInfo::new(algorithm(kind)?, &content).to_der().ok().map(Zeroizing::new)
 }
 
-/// The private key in a PKCS #8, as it is stored. OpenSSL writes both seed and expanded key.
+/// The private key in a PKCS #8, as it is stored. OpenSSL writes both seed and expanded key; those of ML-DSA must agree (RFC 9881, section 8.2).
 pub(crate) fn decode_private(kind: KeyType, der: &[u8]) -> Option<&[u8]> {
     let content = PrivateKeyInfo::from_der(der).ok().filter(|info| Some(info.algorithm) == algorithm(kind))?.private_key;
     let both = || {
@@ -55,7 +55,9 @@ pub(crate) fn decode_private(kind: KeyType, der: &[u8]) -> Option<&[u8]> {
         both.sequence(|fields| Ok([fields.decode::<OctetStringRef<'_>>()?, fields.decode()?].map(|field| field.as_bytes()))).ok()
     };
     match kind {
-        KeyType::MlDsa(_) => content.strip_prefix(&SEED_HEADER).or_else(|| both().map(|[seed, _]| seed)),
+        KeyType::MlDsa(set) => content
+            .strip_prefix(&SEED_HEADER)
+            .or_else(|| both().filter(|[seed, expanded]| set.expands_to(seed, expanded)).map(|[seed, _]| seed)),
         KeyType::MlKem(_) => OctetStringRef::from_der(content).map(|key| key.as_bytes()).ok().or_else(|| both().map(|[_, key]| key)),
         _ => Some(content),
     }
@@ -91,9 +93,26 @@ mod tests {
         let written = [&b"\x30\x34\x02\x01\x00\x30\x0b\x06\x09\x60\x86\x48\x01\x65\x03\x04\x03\x11\x04\x22\x80\x20"[..], &seed].concat();
         assert_eq!(*encode_private(ml_dsa, &seed).unwrap(), written);
         assert_eq!((decode_private(ml_dsa, &written), decode_private(other, &written)), (Some(&seed[..]), None));
-        for (kind, want) in [(ml_dsa, [1]), (ml_kem, [2])] {
-            let both = PrivateKeyInfo::new(algorithm(kind).unwrap(), &[0x30, 6, 4, 1, 1, 4, 1, 2]).to_der().unwrap();
-            assert_eq!(decode_private(kind, &both), Some(&want[..]));
+        assert_eq!(decode_private(ml_kem, &with_both(ml_kem, &[1], &[2])), Some(&[2][..]));
+    }
+
+    fn with_both(kind: KeyType, seed: &[u8], expanded: &[u8]) -> Vec<u8> {
+        let content = [seed, expanded].map(|part| OctetStringRef::new(part).unwrap()).to_der().unwrap();
+        PrivateKeyInfo::new(algorithm(kind).unwrap(), &content).to_der().unwrap()
+    }
+
+    #[test]
+    fn an_ml_dsa_key_is_refused_if_its_seed_and_its_expanded_form_differ() {
+        use aws_lc_rs::encoding::AsRawBytes as _;
+        for name in ["44", "65", "87"] {
+            let kind @ KeyType::MlDsa(set) = KeyType::parse("ml-dsa", name).unwrap() else { panic!("another type") };
+            // By another library than the one that checks it.
+            let pair = aws_lc_rs::signature::PqdsaKeyPair::from_seed(set.signing(), &[7; 32]).unwrap();
+            let mut expanded = pair.private_key().as_raw_bytes().unwrap().as_ref().to_vec();
+            assert_eq!(decode_private(kind, &with_both(kind, &[7; 32], &expanded)), Some(&[7; 32][..]));
+            assert_eq!(decode_private(kind, &with_both(kind, &[8; 32], &expanded)), None);
+            *expanded.last_mut().unwrap() ^= 1;
+            assert_eq!(decode_private(kind, &with_both(kind, &[7; 32], &expanded)), None);
         }
     }
 }
