@@ -44,7 +44,7 @@ pub(crate) use kv::{Kv, KvMetadata, MetadataChange, Transaction};
 pub(crate) use leaks::{Leaks, LeaksFind};
 pub(crate) use lease::{Lease, Namespace};
 pub(crate) use members::{Autopilot, AutopilotConfig, JoinCluster, Members, MembersVerb, Raft, RecoverMembers};
-pub(crate) use mounts::{Audit, AuditVerify, Auth, MountMove, MountSettings, Secrets};
+pub(crate) use mounts::{Audit, AuditVerify, Auth, EngineSettings, MountMove, MountSettings, Secrets};
 pub(crate) use operator::{Certs, Debug, DebugTarget, JoinToken, Operator, Raise, Reencrypt, Top, Upgrade};
 pub(crate) use raw::{Path, Read, Write};
 pub(crate) use references::{Export, Inject, Run, RunAtTerminal, Sources};

@@ -21,7 +21,7 @@ pub(crate) enum Secrets {
         #[arg(long, value_name = "N")]
         version: Option<u8>,
         #[command(flatten)]
-        settings: MountSettings,
+        settings: EngineSettings,
         /// kv, or kv-v2 for version 2
         #[arg(value_name = "ENGINE")]
         kind: String,
@@ -34,7 +34,7 @@ pub(crate) enum Secrets {
     /// Change the settings of a mount
     Tune {
         #[command(flatten)]
-        settings: MountSettings,
+        settings: EngineSettings,
         /// Where it is mounted
         path: String,
     },
@@ -112,6 +112,16 @@ pub(crate) struct MountSettings {
     /// unauth: shown to everybody, also before they log in; hidden: to who may do anything below it
     #[arg(long, value_name = "TO_WHOM")]
     pub(crate) listing_visibility: Option<String>,
+}
+
+/// The settings of an engine's mount.
+#[derive(Args)]
+pub(crate) struct EngineSettings {
+    #[command(flatten)]
+    pub(crate) mount: MountSettings,
+    /// A key of sys/managed-keys that the engine may use. Give it once for each key; empty allows none
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub(crate) allowed_managed_keys: Option<Vec<String>>,
 }
 
 #[derive(Subcommand)]

@@ -3,7 +3,7 @@
 use client::{Client, Method};
 
 use super::Answer;
-use crate::args::{Auth, MountMove, MountSettings, Secrets};
+use crate::args::{Auth, EngineSettings, MountMove, MountSettings, Secrets};
 use crate::fault::Fault;
 use crate::json::{Map, Value, json};
 use crate::output::{Printer, shown, table};
@@ -29,11 +29,11 @@ pub(crate) async fn secrets(client: &Client, printer: &Printer, command: Secrets
                 (other, version) => (other, version),
             };
             let options = version.map_or_else(|| json!({}), |version| json!({"version": version.to_string()}));
-            SECRETS.enable(client, printer, path.as_deref().unwrap_or(&kind), engine, &settings, options).await
+            SECRETS.enable(client, printer, path.as_deref().unwrap_or(&kind), engine, engine_fields(&settings), options).await
         }
         Secrets::Disable { path } => SECRETS.disable(client, printer, &path).await,
         Secrets::Move(paths) => SECRETS.relocate(client, printer, &paths).await,
-        Secrets::Tune { settings, path } => SECRETS.tune(client, printer, &path, told(&settings)).await,
+        Secrets::Tune { settings, path } => SECRETS.tune(client, printer, &path, engine_fields(&settings)).await,
     }
 }
 
@@ -42,7 +42,7 @@ pub(crate) async fn auth(client: &Client, printer: &Printer, command: Auth) -> R
     match command {
         Auth::List { detailed } => AUTH.list(client, printer, detailed).await,
         Auth::Enable { path, settings, kind } => {
-            AUTH.enable(client, printer, path.as_deref().unwrap_or(&kind), &kind, &settings, json!({})).await
+            AUTH.enable(client, printer, path.as_deref().unwrap_or(&kind), &kind, told(&settings), json!({})).await
         }
         Auth::Disable { path } => AUTH.disable(client, printer, &path).await,
         Auth::Move(paths) => AUTH.relocate(client, printer, &paths).await,
@@ -84,6 +84,12 @@ fn told(settings: &MountSettings) -> Map<String, Value> {
     ])
 }
 
+fn engine_fields(settings: &EngineSettings) -> Map<String, Value> {
+    let list = |names: &Vec<String>| Value::Array(names.iter().filter(|name| !name.is_empty()).cloned().map(Value::from).collect());
+    let keys = settings.allowed_managed_keys.as_ref().map(list);
+    told(&settings.mount).into_iter().chain(given([("allowed_managed_keys", keys)])).collect()
+}
+
 impl Table {
     async fn list(&self, client: &Client, printer: &Printer, detailed: bool) -> Result<(), Fault> {
         let response = client.request(Method::Get, self.api).send().await;
@@ -115,11 +121,10 @@ impl Table {
         printer: &Printer,
         path: &str,
         kind: &str,
-        settings: &MountSettings,
+        mut config: Map<String, Value>,
         options: Value,
     ) -> Result<(), Fault> {
         let path = self.path(path);
-        let mut config = told(settings);
         let description = config.shift_remove("description").unwrap_or_else(|| "".into());
         let body = json!({"type": kind, "description": description, "options": options, "config": config});
         let response = client.request(Method::Post, &format!("{}/{path}", self.api)).body(&body).send().await;
