@@ -243,6 +243,37 @@ async fn a_wrong_pin_is_tried_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rekey_names_the_hsm_that_is_away_and_continues_when_it_is_back() {
+    let Some(hsm) = SoftHsm::start() else { return };
+    hsm.create_token("conclave");
+    let mut cluster = hsm.lay_out(1, &hsm.seal("conclave", "root-1", ""));
+    cluster.start().await;
+    cluster.init().await;
+    await_open(&cluster).await;
+    let client = cluster.client();
+    let started = client.request(Method::Put, "sys/rekey/init").body(&json!({ "secret_shares": 3, "secret_threshold": 2 }));
+    let nonce = started.send().await.unwrap().json::<Value>().unwrap()["nonce"].clone();
+    let enter = async |at: usize| {
+        let body = json!({ "key": cluster.keys().shares[at], "nonce": nonce });
+        let sent = client.request(Method::Put, "sys/rekey/update").body(&body).send().await;
+        sent.map(|answer| answer.json::<Value>().unwrap()).map_err(|error| error.to_string())
+    };
+    let last = THRESHOLD as usize - 1;
+    for at in 0..last {
+        enter(at).await.unwrap();
+    }
+    hsm.unplug(true);
+    let refused = enter(last).await.unwrap_err();
+    assert!(refused.contains("no token in the HSM") && refused.contains("enter the last one again"), "{refused}");
+    hsm.unplug(false);
+    eventually("the last share completes the rekey", Duration::from_secs(60), async || {
+        enter(last).await.and_then(|made| if made["complete"] == true { Ok(()) } else { Err("not complete".to_owned()) })
+    })
+    .await;
+    cluster.assert_sound();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pin_is_typed_when_the_node_starts() {
     let Some(hsm) = SoftHsm::start() else { return };
     hsm.create_token("conclave");
@@ -462,7 +493,8 @@ async fn transit_keys_in_an_hsm_sign_and_encrypt_though_their_library_is_killed(
     ask(0, "sys/managed-keys/pkcs11/managed", managed).await.unwrap();
     let new = json!({ "type": "managed_key", "managed_key_name": "managed" });
     refused(ask(1, "transit/keys/managed", new.clone()).await, "allowed_managed_keys");
-    ask(1, "sys/mounts/transit/tune", json!({ "allowed_managed_keys": ["managed"] })).await.unwrap();
+    let tune = tests::Command::new("secrets tune -allowed-managed-keys=other -allowed-managed-keys=managed transit/");
+    tune.to(&cluster.nodes[1].api_address(), &cluster.keys().root_token).run().expect_code(0);
     ask(2, "transit/keys/managed", new).await.unwrap();
     let signed = ask(0, "transit/sign/managed", json!({ "input": "YQ==" })).await.unwrap();
     let verified = ask(1, "transit/verify/signer", json!({ "input": "YQ==", "signature": signed["signature"] })).await.unwrap();

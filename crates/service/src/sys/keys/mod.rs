@@ -205,7 +205,10 @@ fn of_act(error: ActError) -> Error {
         ActError::Indeterminate(why) => CommitError::Indeterminate(why).into(),
         ActError::Keyring(_) | ActError::Record(_) => Error::internal(&error),
         ActError::KeysNotHere => Error::Unavailable(error.to_string()),
-        ActError::Seal(error) if error.is_temporary() => Error::Unavailable(error.to_string()),
+        // Not 503, which clients send again: the share has counted, and they would only learn that it was entered already.
+        ActError::Seal(error) if error.is_temporary() => {
+            Error::Invalid(format!("{error} (the shares are kept: enter the last one again when the seal answers)"))
+        }
         ActError::UnderWay { .. }
         | ActError::NotUnderWay { .. }
         | ActError::OtherNonce
