@@ -397,7 +397,10 @@ impl Captures {
 /// The route that `path` takes, and what its parameters stand for. Whether the path may be a folder is for the caller to say, who knows the verb
 /// ([`resolve`] says it as Vault does).
 pub fn find<'t, H>(table: &'t [Route<H>], path: &Path) -> Option<(&'t Route<H>, Captures)> {
-    let candidates = table.iter().filter(|route| path.as_str().starts_with(route.prefix));
+    // Most routes differ in their first letter, which is quicker to compare than a text.
+    let (text, first) = (path.as_str(), path.as_str().bytes().next());
+    let may_match = |prefix: &str| prefix.is_empty() || prefix.bytes().next() == first && text.starts_with(prefix);
+    let candidates = table.iter().filter(|route| may_match(route.prefix));
     let matches = candidates.filter_map(|route| Some((route, spans(route.pattern, path)?)));
     let (route, spans) = matches.min_by(|(a, _), (b, _)| precedence(a.pattern, b.pattern))?;
     Some((route, Captures { path: path.clone(), spans }))

@@ -98,14 +98,7 @@ fn append(name: &mut String, text: &str) {
 
 /// Whether no segment of `text` is empty: nearly always, and then all of it can be copied at once.
 fn is_canonical(text: &str) -> bool {
-    let mut before = b'/';
-    for byte in text.bytes() {
-        if byte == b'/' && before == b'/' {
-            return false;
-        }
-        before = byte;
-    }
-    before != b'/'
+    !text.is_empty() && !text.starts_with('/') && !text.ends_with('/') && !text.contains("//")
 }
 
 #[cfg(test)]

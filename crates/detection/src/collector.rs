@@ -149,7 +149,7 @@ impl Collector {
         let is_new = measure.is_none_or(|measure| activity.amounts.entry(measure).or_default().add(thing));
         if is_new && observation.outcome == Outcome::Done && activity.areas.len() < PLACES_MAX {
             let area = observation.area();
-            activity.areas.entry(self.key.hash(&[&area])).or_insert(area);
+            activity.areas.entry(self.key.hash(&[&area])).or_insert_with(|| area.into_owned());
         }
         let rule = if is_decoy { Some(Rule::DecoyUsed) } else { broken_by(observation) };
         let Some(rule) = rule.filter(|rule| !activity.events.contains_key(rule)) else { return false };

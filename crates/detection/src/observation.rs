@@ -1,5 +1,6 @@
 //! [`Observation`]: what a finished request says about itself. [`Who`]: whose token it came with.
 
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use types::Timestamp;
@@ -108,9 +109,9 @@ impl Observation<'_> {
     }
 
     /// The part of the cluster that a path belongs to: the first three segments below its namespace, such as `secret/data/payments`.
-    pub(crate) fn area(&self) -> String {
+    pub(crate) fn area(&self) -> Cow<'_, str> {
         let end = self.path.match_indices('/').nth(2).map_or(self.path.len(), |(end, _)| end);
-        format!("{}{}", self.namespace, &self.path[..end])
+        Cow::Borrowed(self.namespace) + &self.path[..end]
     }
 
     /// The caller's program without its version: `Go-http-client`, for example.
@@ -193,7 +194,7 @@ mod tests {
 
     fn of(namespace: &str, path: &str, address: &str) -> (String, Option<String>) {
         let observation = Observation { namespace, path, address: address.parse().ok(), ..EMPTY };
-        (observation.area(), observation.network().map(|network| network.to_string()))
+        (observation.area().into_owned(), observation.network().map(|network| network.to_string()))
     }
 
     #[test]

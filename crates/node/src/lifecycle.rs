@@ -28,6 +28,11 @@ impl Serving {
         self.0.content.load_full()
     }
 
+    /// See [`Service::is_busy`]. A sealed node is not.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.0.content.load().as_ref().is_some_and(|service| service.is_busy())
+    }
+
     /// For a request; `None` if the node is sealed. The service is built a moment after the barrier opens, and nobody who was told that the node is
     /// open may find it sealed: so that moment is waited for.
     pub(crate) async fn service_of(&self, barrier: &Barrier) -> Option<Arc<Service>> {

@@ -19,7 +19,7 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -37,11 +37,11 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use types::RequestId;
 
@@ -131,10 +131,8 @@ pub(crate) fn serve<H: Health>(
         .keep_alive_timeout(Duration::from_secs(20));
     let server = Arc::new(builder);
     async move {
-        let connections = TaskTracker::new();
+        let mut connections = JoinSet::new();
         let places = Arc::new(Semaphore::new(files::connections_max()));
-        // Ends the connections that are still there when all should have ended.
-        let cut_off = CancellationToken::new();
         let end_all = EndAll::default();
         let mut late = 0;
         loop {
@@ -151,6 +149,7 @@ pub(crate) fn serve<H: Health>(
                 accepted = accept(&listener, &places), if is_late => accepted,
                 () = std::future::ready(()), if is_late => break,
                 () = stop.cancelled(), if !is_late => continue,
+                Some(_) = connections.join_next() => continue,
                 Ok(()) = open.changed() => {
                     if !*open.borrow_and_update() {
                         end_all.now();
@@ -163,19 +162,27 @@ pub(crate) fn serve<H: Health>(
             let ending = end_all.ending();
             let dispatcher = Arc::clone(&dispatcher);
             let (acceptor, server, stop) = (tls.as_ref().map(ListenerTls::acceptor), Arc::clone(&server), stop.clone());
-            let connection = async move {
+            connections.spawn(async move {
                 let remote = match tokio::time::timeout(header_max, dispatcher.origin.of_connection(&mut stream, peer)).await {
                     Ok(Ok(remote)) => remote,
                     Ok(Err(error)) => return tracing::debug!(%error, %peer, "a connection is refused"),
                     Err(_) => return tracing::debug!(%peer, "nothing came over a connection"),
                 };
                 let caller = |client_certificates| Arc::new(Caller { remote, client_certificates, ending });
-                let activity = Activity::new(header_max, idle_max);
+                let (activity, serving) = (Activity::new(header_max, idle_max), dispatcher.app.serving.clone());
+                let is_busy = move || serving.is_busy();
                 match acceptor {
                     None => {
                         let caller = caller(ClientCertificates::default());
-                        serve_connection(&server, Watched::new(stream, header_max, activity.clone()), dispatcher, activity, caller, stop)
-                            .await
+                        serve_connection(
+                            &server,
+                            Watched::new(stream, header_max, activity.clone(), is_busy),
+                            dispatcher,
+                            activity,
+                            caller,
+                            stop,
+                        )
+                        .await
                     }
                     Some(acceptor) => match tokio::time::timeout(HANDSHAKE_MAX, shake_hands(&acceptor, stream)).await {
                         Ok(Ok(None)) => {}
@@ -183,7 +190,7 @@ pub(crate) fn serve<H: Health>(
                             let caller = caller(tls::client_certificates(&stream));
                             serve_connection(
                                 &server,
-                                Watched::new(stream, header_max, activity.clone()),
+                                Watched::new(stream, header_max, activity.clone(), is_busy),
                                 dispatcher,
                                 activity,
                                 caller,
@@ -196,21 +203,12 @@ pub(crate) fn serve<H: Health>(
                     },
                 }
                 drop(place);
-            };
-            let cut_off = cut_off.clone();
-            connections.spawn(async move {
-                tokio::select! {
-                    () = only_when_woken(cut_off.cancelled()) => {}
-                    () = connection => {}
-                }
             });
         }
         drop(listener);
-        connections.close();
-        if tokio::time::timeout(CLOSE_MAX, connections.wait()).await.is_err() {
+        if tokio::time::timeout(CLOSE_MAX, async { while connections.join_next().await.is_some() {} }).await.is_err() {
             tracing::warn!("connections were still open and are cut off");
-            cut_off.cancel();
-            connections.wait().await;
+            connections.shutdown().await;
         }
     }
 }
@@ -280,7 +278,7 @@ impl Dispatcher {
     }
 
     /// Answers a request. What is certainly for the HTTP API, which is most, goes straight there.
-    async fn answer(&self, caller: Arc<Caller>, request: Request) -> Response {
+    async fn answer(&self, caller: Arc<Caller>, request: &mut Request) -> Response {
         let caller = match self.origin.of_request(caller.remote, request.headers()) {
             Ok(None) => caller,
             Ok(Some(client)) => passed_on(&caller, client),
@@ -297,10 +295,9 @@ impl Dispatcher {
             let observed = app.node_info.observe(id, Some(caller.remote), request.method(), request.uri());
             return observed.answered(crate::http::handle(app, id, &caller, request).await);
         }
-        let mut request = request;
         request.extensions_mut().insert(Remote(caller.remote));
         request.extensions_mut().insert(caller);
-        match TowerToHyperService::new(self.router.clone()).call(request).await {
+        match TowerToHyperService::new(self.router.clone()).call(std::mem::take(request)).await {
             Ok(response) => response,
             Err(never) => match never {},
         }
@@ -313,8 +310,8 @@ fn passed_on(proxy: &Caller, client: SocketAddr) -> Arc<Caller> {
 }
 
 /// The HTTP API for what the router has no other place for.
-async fn handle_routed(State(app): State<Arc<AppState>>, Extension(caller): Extension<Arc<Caller>>, request: Request) -> Response {
-    crate::http::handle(&app, RequestId::generate(), &caller, request).await
+async fn handle_routed(State(app): State<Arc<AppState>>, Extension(caller): Extension<Arc<Caller>>, mut request: Request) -> Response {
+    crate::http::handle(&app, RequestId::generate(), &caller, &mut request).await
 }
 
 /// Serves one connection to its end.
@@ -337,7 +334,7 @@ async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         // Over HTTP/2, a request that is not read ends alone. Who asks before sending a body (`Expect`) need not send it.
         let is_kept = request.version() < http::Version::HTTP_2 && !hyper::body::Body::is_end_stream(request.body());
         let unread = is_kept.then(|| (Unread::default(), request.headers().contains_key(http::header::EXPECT)));
-        let request = request.map(|body| match &unread {
+        let mut request = request.map(|body| match &unread {
             Some((unread, _)) => Body::new(unread.lend(body)),
             None => Body::new(body),
         });
@@ -345,7 +342,9 @@ async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         let request_of = counted.begin();
         async move {
             // Called in here: a future that is moved into another takes its room twice, and is copied with it.
-            let mut response = dispatcher.answer(caller, request).await;
+            let mut response = dispatcher.answer(caller, &mut request).await;
+            // A body that nobody has taken comes back to `unread`.
+            drop(request);
             if let Some((unread, is_asked_for)) = unread
                 && (if is_asked_for { !unread.is_read() } else { !unread.finish().await })
             {
@@ -433,6 +432,10 @@ struct Watched<S> {
     unread: Option<Pin<Box<tokio::time::Sleep>>>,
     protocol: Protocol,
     activity: Activity,
+    /// Whether the node has several requests under way, on any connections.
+    is_node_busy: Box<dyn Fn() -> bool + Send>,
+    /// Whether other tasks have had their turn before the next write.
+    has_given_way: bool,
 }
 
 /// What a connection speaks.
@@ -444,7 +447,7 @@ enum Protocol {
 }
 
 impl<S> Watched<S> {
-    fn new(stream: S, within: Duration, activity: Activity) -> Watched<S> {
+    fn new(stream: S, within: Duration, activity: Activity, is_node_busy: impl Fn() -> bool + Send + 'static) -> Watched<S> {
         let deadline = Some(Instant::now() + within);
         Watched {
             stream,
@@ -456,7 +459,23 @@ impl<S> Watched<S> {
             unread: None,
             protocol: Protocol::Unclear(0),
             activity,
+            is_node_busy: Box::new(is_node_busy),
+            has_given_way: false,
         }
+    }
+
+    /// Pending once before each write of HTTP/1.1 while the service is busy. Sending is a stage of its own, since the kernel's code evicts all of ours
+    /// from the processor's caches (ADR 52).
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        // A write that waits for the client has had its turn: to wake the task again would keep it spinning.
+        let is_new = !self.has_given_way && self.unread.is_none();
+        self.has_given_way = is_new && matches!(self.protocol, Protocol::Http1) && (self.is_node_busy)();
+        if !self.has_given_way {
+            return Poll::Ready(());
+        }
+        // A task that wakes itself goes to the end of its worker's queue.
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Ends a write that has waited for too long.
@@ -559,6 +578,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.poll_turn(context));
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.watch_write(context, written)
     }
@@ -578,6 +598,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     }
 
     fn poll_write_vectored(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        ready!(self.poll_turn(context));
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, bytes);
         self.watch_write(context, written)
     }
@@ -617,7 +638,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_does_not_read_an_answer_is_disconnected() {
         let (_client, server) = tokio::io::duplex(1024);
-        let mut server = Watched::new(server, HEADER_MAX, activity());
+        let mut server = Watched::new(server, HEADER_MAX, activity(), || false);
         let error = server.write_all(&[0; 4096]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
@@ -625,7 +646,7 @@ mod tests {
     /// The client's end of a connection, and what serves it: each request is answered with its path, after so many milliseconds as that says.
     fn served_slowly() -> (tokio::io::DuplexStream, impl Future<Output = hyper::Result<()>>) {
         let ((client, server), activity) = (tokio::io::duplex(1024), activity());
-        let server = TokioIo::new(Watched::new(server, HEADER_MAX, activity.clone()));
+        let server = TokioIo::new(Watched::new(server, HEADER_MAX, activity.clone(), || false));
         let service = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
             let running = activity.begin();
             async move {
@@ -677,7 +698,7 @@ mod tests {
     /// What a reader gets that waits for `sent` and more: bytes, or the error's kind.
     async fn read(sent: &[u8], activity: Activity) -> Result<usize, io::ErrorKind> {
         let (mut client, server) = tokio::io::duplex(1024);
-        let mut server = Watched::new(server, HEADER_MAX, activity.clone());
+        let mut server = Watched::new(server, HEADER_MAX, activity.clone(), || false);
         client.write_all(sent).await.unwrap();
         let mut got = 0;
         loop {
@@ -708,7 +729,7 @@ mod tests {
     async fn the_next_requests_headers_must_come_in_time_too_but_may_begin_late() {
         let activity = activity();
         let (mut client, server) = tokio::io::duplex(1024);
-        let mut server = Watched::new(server, HEADER_MAX, activity.clone());
+        let mut server = Watched::new(server, HEADER_MAX, activity.clone(), || false);
         client.write_all(b"GET").await.unwrap();
         assert_eq!(server.read(&mut [0; 9]).await.unwrap(), 3);
         drop(activity.begin());
@@ -718,5 +739,27 @@ mod tests {
         assert_eq!(server.read(&mut [0; 9]).await.unwrap(), 3);
         let late = tokio::time::timeout(HEADER_MAX * 4, server.read(&mut [0; 9])).await.expect("it does not wait for ever");
         assert_eq!(late.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn a_busy_node_gives_way_once_before_a_write_and_not_while_the_client_does_not_read() {
+        #[derive(Default)]
+        struct Wakes(std::sync::atomic::AtomicUsize);
+        impl std::task::Wake for Wakes {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            }
+        }
+        let (_client, server) = tokio::io::duplex(4);
+        let mut server = Watched::new(server, HEADER_MAX, activity(), || true);
+        server.note(b"GET");
+        let wakes = Arc::new(Wakes::default());
+        let waker = std::task::Waker::from(Arc::clone(&wakes));
+        let mut write = || {
+            let is_written = Pin::new(&mut server).poll_write(&mut Context::from_waker(&waker), b"full").is_ready();
+            (is_written, wakes.0.load(std::sync::atomic::Ordering::Relaxed))
+        };
+        assert_eq!([write(), write()], [(false, 1), (true, 1)]);
+        assert_eq!([write(), write(), write(), write()], [(false, 2); 4]);
     }
 }

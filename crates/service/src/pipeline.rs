@@ -152,18 +152,23 @@ impl Service {
     }
 
     /// Handles a request. When the call is dropped half-way, a write may still take effect.
-    pub async fn handle(&self, request: Request) -> Response {
+    pub async fn handle(&self, mut request: Request) -> Response {
         let began = Instant::now();
         let _entered = self.stages.enter();
         self.stages.gather().await;
         let (mut warnings, mut learned) = (Vec::new(), Learned::default());
         let (id, verb) = (request.id, request.verb);
-        let outcome = self.try_handle(request, Control::Wait, &mut warnings, &mut learned).await;
+        let outcome = self.try_handle(&mut request, Control::Wait, &mut warnings, &mut learned).await;
         let mount_type = learned.mount.as_ref().map_or("none", |mount| mount.kind.as_str());
         let is_login = learned.is_open && registry::is_known(mount_type, Class::Auth);
         self.node.count(Counted { mount_type, verb, is_login, result: Verdict::of(outcome.as_ref().err()), took: began.elapsed() });
-        self.stages.next().await;
         Response { id, outcome, warnings, age: learned.age, quota: learned.quota }
+    }
+
+    /// Whether several requests were in the pipeline at once a moment ago. A listener then lets other tasks run before it sends an answer, so that
+    /// many answers are sent in a row (ADR 52).
+    pub fn is_busy(&self) -> bool {
+        self.stages.is_busy()
     }
 
     /// Whether there is such a token now. For limits that depend on it; what it may do is for [`Service::handle`] to say.
@@ -190,7 +195,7 @@ impl Service {
 
     async fn try_handle(
         &self,
-        mut request: Request,
+        request: &mut Request,
         control: Control,
         warnings: &mut Vec<String>,
         learned: &mut Learned,
@@ -198,7 +203,7 @@ impl Service {
         let changes_nothing = matches!(request.verb, Verb::Read | Verb::List | Verb::Scan);
         let mut is_current = true;
         let records = match request.reading {
-            _ if takes_what_is_known_here(&request) => {
+            _ if takes_what_is_known_here(request) => {
                 let (records, is_of_now) = self.fresh_or_here().await?;
                 is_current = is_of_now;
                 records
@@ -220,23 +225,23 @@ impl Service {
         // EXPOSE: its keyed hash is taken.
         let other_token = request.token.as_ref().filter(|_| caller.is_none()).and_then(|text| records.view.token_tag(text.expose()));
         let asked = (request.namespace.clone(), request.path.clone());
-        let mut place = self.place(&records, &mut request, caller.as_deref())?;
+        let mut place = self.place(&records, request, caller.as_deref())?;
         if let Some(caller) = caller.as_ref().filter(|caller| wrapping::is_wrapping_token(caller)) {
             // A caller that was given one need not know which namespace it belongs to.
             request.namespace = caller.namespace.path.clone();
-            place = self.place(&records, &mut request, Some(caller))?;
+            place = self.place(&records, request, Some(caller))?;
         }
         let is_of_place = caller.as_ref().is_some_and(|caller| caller.namespace.contains(&place.namespace));
         if !is_of_place
-            && !place.is_open(&request)
+            && !place.is_open(request)
             && let Some((missing, path)) = place_in_missing_namespace(asked, request.verb)
-            && (missing.is_open(&request) || missing.takes_a_wrapped_answer())
+            && (missing.is_open(request) || missing.takes_a_wrapped_answer())
         {
             (request.namespace, request.path) = (missing.namespace.path.clone(), path);
             place = missing;
         }
         place.control = control;
-        let request = &request;
+        let request = &*request;
         let tokens = OtherTokens {
             other: other_token.or_else(|| place.named_token(request, &records)),
             wrapping: place.wrapping_token(request, caller.as_deref(), &records),

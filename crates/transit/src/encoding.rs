@@ -31,7 +31,8 @@ pub(crate) fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
         // As most contexts and associated data are.
         return Ok(Zeroizing::default());
     }
-    let decoded = DECODER.decode(&*without_breaks(text)).map(Zeroizing::new);
+    // Few texts have line breaks.
+    let decoded = DECODER.decode(text).or_else(|_| DECODER.decode(&*without_breaks(text))).map(Zeroizing::new);
     decoded.map_err(|error| {
         let at = match error {
             DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _) => at,

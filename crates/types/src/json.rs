@@ -1,6 +1,6 @@
 //! JSON that a stranger sent: its limits, checked on the raw bytes before anything is built from them, and the one parser that reads it.
 //!
-//! Always: the limits take one pass, no allocation and no recursion, whatever the bytes are. A document that the parser accepts is measured
+//! Always: the limits take one pass, a few KiB and no recursion, whatever the bytes are. A document that the parser accepts is measured
 //! exactly; of one that it refuses, any verdict will do. The parser refuses every document that two readers could read differently. Knows
 //! nothing of what the document means.
 
@@ -92,11 +92,12 @@ pub fn check_limits(bytes: &[u8], limits: &JsonLimits) -> Result<(), JsonLimitEr
     Ok(())
 }
 
-/// The objects and arrays that are open at this byte, outermost first.
+/// The objects and arrays that are open at this byte.
 struct OpenContainers<'a> {
     limits: &'a JsonLimits,
-    stack: [Container; DEPTH_MAX],
-    depth: usize,
+    innermost: Option<Container>,
+    /// Those around it, outermost first. Most bodies have none, and need no allocation.
+    outer: Vec<Container>,
 }
 
 #[derive(Clone, Copy)]
@@ -110,26 +111,24 @@ struct Container {
 
 impl OpenContainers<'_> {
     fn new(limits: &JsonLimits) -> OpenContainers<'_> {
-        let none = Container { is_object: false, at: 0, items: 0, item_is_due: false };
-        OpenContainers { limits, stack: [none; DEPTH_MAX], depth: 0 }
+        OpenContainers { limits, innermost: None, outer: Vec::new() }
     }
 
     fn push(&mut self, bracket: u8, at: usize) -> Result<(), JsonLimitError> {
         let max = self.limits.depth.min(DEPTH_MAX);
-        if self.depth == max {
+        if self.outer.len() + usize::from(self.innermost.is_some()) == max {
             return Err(JsonLimitError::Depth { at, max });
         }
-        self.stack[self.depth] = Container { is_object: bracket == b'{', at, items: 0, item_is_due: true };
-        self.depth += 1;
+        self.outer.extend(self.innermost.replace(Container { is_object: bracket == b'{', at, items: 0, item_is_due: true }));
         Ok(())
     }
 
     fn pop(&mut self) {
-        self.depth = self.depth.saturating_sub(1);
+        self.innermost = self.outer.pop();
     }
 
     fn innermost(&mut self) -> Option<&mut Container> {
-        self.stack[..self.depth].last_mut()
+        self.innermost.as_mut()
     }
 
     fn expect_item(&mut self) {

@@ -111,8 +111,9 @@ pub(crate) struct Caller {
     pub(crate) ending: Ending,
 }
 
-/// Handles a request of the HTTP API. `id`: how its answer and its audit records name it.
-pub(crate) async fn handle(app: &AppState, id: RequestId, caller: &Caller, request: Request) -> Response {
+/// Handles a request of the HTTP API. `id`: how its answer and its audit records name it. `request` may be empty afterwards; it is borrowed
+/// because each future on the way would otherwise hold two copies of it.
+pub(crate) async fn handle(app: &AppState, id: RequestId, caller: &Caller, request: &mut Request) -> Response {
     let is_head = request.method() == http::Method::HEAD;
     let is_http1 = request.version() <= http::Version::HTTP_11;
     let namespace = request.headers().get(&NAMESPACE_HEADER).cloned();
@@ -124,10 +125,10 @@ pub(crate) async fn handle(app: &AppState, id: RequestId, caller: &Caller, reque
     let answered = std::pin::pin!(async {
         if let Some(path) = login_page::path(request.uri()) {
             // Boxed: only few requests need it.
-            return Box::pin(login_page::handle(app, id, caller, &path, request)).await;
+            return Box::pin(login_page::handle(app, id, caller, &path, std::mem::take(request))).await;
         }
         match ui::target(request.uri()).filter(|_| app.has_ui) {
-            Some(target) => ui::handle(&*app.rng, target, &request),
+            Some(target) => ui::handle(&*app.rng, target, request),
             None => shared(app, id, caller, path, request).await,
         }
     });
@@ -175,11 +176,11 @@ async fn shared(
     id: RequestId,
     caller: &Caller,
     path: Result<Path, Failure>,
-    request: Request,
+    request: &mut Request,
 ) -> Result<Response, Failure> {
     // Pages of this node need nobody's permission, nor do answers of OpenID providers.
     let is_own = |request: &Request| ui::is_same_origin(request.headers()) || ui::is_callback(request.uri());
-    let Some(origin) = request.headers().get(http::header::ORIGIN).filter(|_| !is_own(&request)).cloned() else {
+    let Some(origin) = request.headers().get(http::header::ORIGIN).filter(|_| !is_own(request)).cloned() else {
         return route(app, id, caller, path, request).await;
     };
     let cors = match app.serving.service() {
@@ -187,7 +188,7 @@ async fn shared(
         None => None,
     };
     let Some(cors) = cors else {
-        if ui::is_blind_write(&request) {
+        if ui::is_blind_write(request) {
             return Err(Failure::Origin);
         }
         return route(app, id, caller, path, request).await;
@@ -203,8 +204,14 @@ async fn shared(
     Ok(response)
 }
 
-async fn route(app: &AppState, id: RequestId, caller: &Caller, path: Result<Path, Failure>, request: Request) -> Result<Response, Failure> {
-    let (head, body) = request.into_parts();
+async fn route(
+    app: &AppState,
+    id: RequestId,
+    caller: &Caller,
+    path: Result<Path, Failure>,
+    request: &mut Request,
+) -> Result<Response, Failure> {
+    let (head, body) = std::mem::take(request).into_parts();
     if let Ok(path) = &path
         && let Some(route) = system::find(path)
     {

@@ -49,12 +49,12 @@ impl Service {
     pub(super) fn execute_approved<'a>(
         &'a self,
         unwrapping: &'a Request,
-        waiting: PendingRequest,
+        waiting: Box<PendingRequest>,
         warnings: &'a mut Vec<String>,
     ) -> BoxFuture<'a, Result<Answer, Error>> {
         Box::pin(async move {
-            let request = waiting.request(unwrapping)?;
-            self.try_handle(request, Control::Approved(Box::new(waiting)), warnings, &mut Learned::default()).await
+            let mut request = waiting.request(unwrapping)?;
+            self.try_handle(&mut request, Control::Approved(waiting), warnings, &mut Learned::default()).await
         })
     }
 }

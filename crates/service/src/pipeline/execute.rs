@@ -77,10 +77,12 @@ impl Service {
     /// Does what the permit allows: plans on `records`; when something that the plan depends on was written meanwhile by others, finds out
     /// again whether the caller may, and plans again, on fresh ones. So it does for what is done in several parts.
     pub(super) async fn dispatch(&self, mut work: Work<'_>, mut records: Records, warnings: &mut Vec<String>) -> Result<Answer, Error> {
-        if work.place.takes_a_wrapped_answer()
-            && let Some(waiting) = PendingRequest::find(&records, work.request, self.clock.now())?
-        {
-            return self.execute_approved(work.request, waiting, warnings).await;
+        if work.place.takes_a_wrapped_answer() {
+            // Boxed: only few requests need it, and every request's future would grow.
+            let waiting = PendingRequest::find(&records, work.request, self.clock.now())?.map(Box::new);
+            if let Some(waiting) = waiting {
+                return self.execute_approved(work.request, waiting, warnings).await;
+            }
         }
         let (mut waited, mut attempt) = (None, 0);
         while attempt < ATTEMPTS_MAX {
@@ -100,7 +102,7 @@ impl Service {
             };
             if may_commit {
                 if let (Some(paths), false) = (&planned.paths, planned.plan.is_empty()) {
-                    // Boxed: only transfers need it, and every request's future would grow.
+                    // Boxed, as above.
                     Box::pin(self.record_paths(&work, paths)).await?;
                     self.observe_taken(&work, &planned.records, paths)?;
                 }
@@ -179,6 +181,12 @@ impl Service {
         if work.parts.is_empty() {
             return self.plan_one(work.request, work.caller.as_ref(), work.place, &work.permitted, records, false).await;
         }
+        // Boxed, as above.
+        Box::pin(self.plan_parts(work, records)).await
+    }
+
+    /// One plan for all parts of a transaction.
+    async fn plan_parts(&self, work: &Work<'_>, records: Records) -> Result<Planned, Error> {
         let mut whole = Planned {
             plan: Plan::new(),
             paths: None,
