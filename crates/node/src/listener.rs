@@ -330,6 +330,9 @@ async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     let upgraded = Arc::clone(&websocket);
     let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
+        if upgrade.is_some() {
+            counted.note_upgrade();
+        }
         let upgraded = Arc::clone(&upgraded);
         // Over HTTP/2, a request that is not read ends alone. Who asks before sending a body (`Expect`) need not send it.
         let is_kept = request.version() < http::Version::HTTP_2 && !hyper::body::Body::is_end_stream(request.body());
@@ -469,7 +472,7 @@ impl<S> Watched<S> {
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // A write that waits for the client has had its turn: to wake the task again would keep it spinning.
         let is_new = !self.has_given_way && self.unread.is_none();
-        self.has_given_way = is_new && matches!(self.protocol, Protocol::Http1) && (self.is_node_busy)();
+        self.has_given_way = is_new && matches!(self.protocol, Protocol::Http1) && (self.is_node_busy)() && !self.activity.may_upgrade();
         if !self.has_given_way {
             return Poll::Ready(());
         }
@@ -481,7 +484,8 @@ impl<S> Watched<S> {
     /// Ends a write that has waited for too long.
     fn watch_write<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {
-            self.unread = None;
+            // A client that has sent several requests and then its last byte gets time for each.
+            (self.unread, self.half_closed) = (None, None);
             return written;
         }
         let unread = self.unread.get_or_insert_with(|| Box::pin(tokio::time::sleep(UNREAD_MAX)));
@@ -761,5 +765,29 @@ mod tests {
         };
         assert_eq!([write(), write()], [(false, 1), (true, 1)]);
         assert_eq!([write(), write(), write(), write()], [(false, 2); 4]);
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_may_be_upgraded_writes_at_once() {
+        let ((_client, server), activity) = (tokio::io::duplex(4), activity());
+        activity.note_upgrade();
+        let mut server = Watched::new(server, HEADER_MAX, activity, || true);
+        server.note(b"GET");
+        assert!(Pin::new(&mut server).poll_write(&mut Context::from_waker(std::task::Waker::noop()), b"full").is_ready());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_request_of_a_client_that_has_stopped_sending_has_its_time() {
+        let ((mut client, server), activity) = (tokio::io::duplex(64), activity());
+        let mut server = Watched::new(server, HEADER_MAX, activity.clone(), || false);
+        server.note(b"GET");
+        client.shutdown().await.unwrap();
+        for _ in 0..3 {
+            let _running = activity.begin();
+            server.flush().await.unwrap();
+            tokio::time::sleep(HALF_CLOSED_MAX * 2 / 3).await;
+            server.flush().await.unwrap();
+            server.write_all(b"answer").await.unwrap();
+        }
     }
 }

@@ -13,6 +13,7 @@ struct State {
     running: usize,
     /// Whether a request began since it was last asked for.
     began: bool,
+    may_upgrade: bool,
     rests_since: Instant,
     idle_max: Duration,
 }
@@ -32,7 +33,7 @@ impl Activity {
     /// Nothing has happened yet. The first request has `header_max` to come, which is watched elsewhere.
     pub(super) fn new(header_max: Duration, idle_max: Duration) -> Activity {
         let rests_since = Instant::now() + header_max;
-        Activity(Arc::new(Mutex::new(State { running: 0, began: false, rests_since, idle_max })))
+        Activity(Arc::new(Mutex::new(State { running: 0, began: false, may_upgrade: false, rests_since, idle_max })))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -49,6 +50,16 @@ impl Activity {
 
     pub(super) fn is_busy(&self) -> bool {
         self.state().running > 0
+    }
+
+    /// A request has asked for another protocol.
+    pub(super) fn note_upgrade(&self) {
+        self.state().may_upgrade = true;
+    }
+
+    /// Whether one has. Hyper may then end the connection without waiting for a write that is pending.
+    pub(super) fn may_upgrade(&self) -> bool {
+        self.state().may_upgrade
     }
 
     /// Whether a request began since this was last asked.
