@@ -266,10 +266,7 @@ async fn a_rekey_names_the_hsm_that_is_away_and_continues_when_it_is_back() {
     let refused = enter(last).await.unwrap_err();
     assert!(refused.contains("no token in the HSM") && refused.contains("enter the last one again"), "{refused}");
     hsm.unplug(false);
-    eventually("the last share completes the rekey", Duration::from_secs(60), async || {
-        enter(last).await.and_then(|made| if made["complete"] == true { Ok(()) } else { Err("not complete".to_owned()) })
-    })
-    .await;
+    assert_eq!(enter(last).await.unwrap()["complete"], true);
     cluster.assert_sound();
 }
 

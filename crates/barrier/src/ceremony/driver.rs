@@ -256,6 +256,8 @@ impl Barrier {
         if let Ok(Outcome { progress, root: None, .. }) = &outcome
             && !progress.open
             && progress.repeated_shares.contains(&number.into())
+            // Once there is a quorum, any share may ask for the result again: the operation may have failed, or its answer been lost.
+            && (purpose == Purpose::Unseal || !self.is_quorum_anywhere(purpose, records, progress).await)
         {
             return Err(ShareError::Repeated { number, holder: recognised.holder.clone() });
         }

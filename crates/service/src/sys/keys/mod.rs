@@ -205,7 +205,7 @@ fn of_act(error: ActError) -> Error {
         ActError::Indeterminate(why) => CommitError::Indeterminate(why).into(),
         ActError::Keyring(_) | ActError::Record(_) => Error::internal(&error),
         ActError::KeysNotHere => Error::Unavailable(error.to_string()),
-        // Not 503, which clients send again: the share has counted, and they would only learn that it was entered already.
+        // Not 503, which promises that nothing was changed: the share has counted.
         ActError::Seal(error) if error.is_temporary() => {
             Error::Invalid(format!("{error} (the shares are kept: enter the last one again when the seal answers)"))
         }
@@ -283,7 +283,7 @@ fn without_name(by: &str) -> &str {
 /// What to do when the progress stands at a quorum.
 fn warnings_of(status: &AttemptStatus) -> Vec<String> {
     let text = "enough shares have come, and the result is on its way to the holder who gave the last one; if this stays so, that connection was \
-                lost: enter any one of the shares again, and the result is told there";
+                lost or a seal did not answer: enter any one of the shares again, and the result is told there";
     if status.has_quorum() { vec![text.to_owned()] } else { Vec::new() }
 }
 
