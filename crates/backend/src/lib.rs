@@ -7,6 +7,7 @@
 //! Knows nothing of HTTP, policies, audit or other mounts.
 
 mod answer;
+pub mod base64_input;
 mod body;
 pub mod cidr;
 mod compute;

@@ -94,7 +94,7 @@ impl Hash {
     pub fn answer(&self) -> Result<Outcome, Error> {
         let name = self.url_algorithm.as_deref().or(self.algorithm.as_deref()).unwrap_or("sha2-256");
         let algorithm = Digest::by_name(name).ok_or_else(|| Error::Invalid(format!("unsupported algorithm {name}")))?;
-        let input = self.input.as_ref().map(|text| STANDARD.decode(text.as_bytes()).map(Zeroizing::new)).transpose();
+        let input = self.input.as_ref().map(|text| crate::base64_input::decode(text)).transpose();
         let input = input.map_err(|_| Error::Invalid("unable to decode input as base64".into()))?.unwrap_or_default();
         let sum = encode(&algorithm.of(&input), self.format.as_deref().unwrap_or("hex"))?;
         Ok(Outcome::data(&json!({ "sum": sum })))

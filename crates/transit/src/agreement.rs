@@ -3,6 +3,7 @@
 use aws_lc_rs::agreement::{ECDH_P256, ECDH_P384, ECDH_P521, PrivateKey, UnparsedPublicKey, agree};
 use backend::{Answer, Context, Error, Operation, Outcome, request};
 use barrier::Plan;
+use rsa::pkcs8::SubjectPublicKeyInfoRef;
 
 use crate::ecdsa::Curve;
 use crate::invalid;
@@ -52,6 +53,9 @@ impl Operation for DeriveKey {
         }
         let wrong = || Error::Invalid(format!("peer_public_key must be a public key in PEM on the curve {}", curve.name()));
         let peer = pem::parse(&self.peer_public_key).map_err(|_| wrong())?;
+        // A key must name its curve, not spell out its parameters (RFC 5480, section 2.1.1).
+        let info = SubjectPublicKeyInfoRef::try_from(peer.contents()).map_err(|_| wrong())?;
+        info.algorithm.parameters_oid().map_err(|_| wrong())?;
         let algorithm = match curve {
             Curve::P256 => &ECDH_P256,
             Curve::P384 => &ECDH_P384,

@@ -38,6 +38,7 @@ enum Part {
     EncryptionKey,
     SigningKey,
     HmacKey,
+    CmacKey,
     PublicKey,
     CertificateChain,
 }
@@ -156,6 +157,7 @@ impl Operation for Export {
             "encryption-key" => Part::EncryptionKey,
             "signing-key" => Part::SigningKey,
             "hmac-key" => Part::HmacKey,
+            "cmac-key" => Part::CmacKey,
             "public-key" => Part::PublicKey,
             "certificate-chain" => Part::CertificateChain,
             other => return invalid(format!("invalid export type: {other}")),
@@ -174,6 +176,7 @@ impl Operation for Export {
         key.check_not_deleted()?;
         match part {
             Part::EncryptionKey if !key.kind.encrypts() => return invalid("encryption not supported for the key"),
+            Part::CmacKey if !matches!(key.kind, KeyType::Cmac(_)) => return invalid("CMAC not supported for the key"),
             Part::SigningKey if !key.kind.signs() => return invalid("signing not supported for the key"),
             Part::CertificateChain if !key.kind.signs() => {
                 return invalid("certificate chain not supported for keys that do not support signing");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use backend::{Answer, Context, Error, Operation, Outcome, Page, Reply, Worker, request, shown_time};
+use backend::{Answer, Context, Error, Operation, Outcome, Page, Worker, request, shown_time};
 use barrier::{Name, Plan};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -456,8 +456,8 @@ fn set_soft_deleted(context: &Context<'_>, name: &str, soft_deleted: bool) -> Re
     let latest = key.version(context, settings.latest_version)?.version;
     let jobs = schedule(name, &mut settings, Timestamp(latest.stored.created_ms), context.now);
     let mut plan = Plan::new();
-    key.with(&mut plan, settings);
-    Ok(Outcome { jobs, ..Outcome::new(plan, Reply::Answer(Answer::Done)) })
+    let key = key.with(&mut plan, settings);
+    Ok(Outcome { jobs, ..changed(context, plan, &key)? })
 }
 
 #[boxed::boxed]

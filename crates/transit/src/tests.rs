@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 use crate::Transit;
 use crate::hash::HashFunction;
 
+mod vectors;
+
 /// Types whose keys are made quickly, with their parameter sets.
 const TYPES: [(&str, &str); 18] = [
     ("aes256-gcm96", ""),
@@ -519,9 +521,9 @@ fn settings_of_a_key_keep_their_rules() {
     data(&mount, "POST keys/a/trim", json!({ "min_available_version": 2 }));
     assert!(!mount.records().contains_key("versions/a/1"));
     refused(&mount, "POST keys/a/config", json!({ "min_decryption_version": 1 }), "min available version");
-    done(&mount, "DELETE keys/a/soft-delete", json!({}));
+    assert_eq!(data(&mount, "DELETE keys/a/soft-delete", json!({}))["soft_deleted"], true);
     refused(&mount, "POST encrypt/a", json!({ "plaintext": "YQ==" }), "refusing to use soft-deleted key");
-    done(&mount, "POST keys/a/soft-delete-restore", json!({}));
+    assert_eq!(data(&mount, "POST keys/a/soft-delete-restore", json!({}))["soft_deleted"], false);
     encrypt(&mount, "a", "text");
     data(&mount, "POST keys/a/config", json!({ "deletion_allowed": true }));
     done(&mount, "DELETE keys/a", json!({}));
@@ -685,6 +687,39 @@ fn convergent_texts_with_other_associated_data_have_other_nonces() {
     let nonces = [nonce(""), nonce("YQ=="), nonce("Yg==")];
     assert!(nonces[0] != nonces[1] && nonces[1] != nonces[2] && nonces[0] != nonces[2]);
     assert_eq!(nonces[2], nonce("Yg=="));
+}
+
+#[test]
+fn a_cmac_key_is_exported_only_if_it_is_exportable() {
+    let mount = mount();
+    for (name, kind, exportable) in [("open", "aes192-cmac", true), ("closed", "aes192-cmac", false), ("other", "aes256-gcm96", true)] {
+        create(&mount, name, kind, json!({ "exportable": exportable }));
+    }
+    let key = text(&data(&mount, "GET export/cmac-key/open", Value::Null)["keys"]["1"]);
+    assert_eq!(STANDARD.decode(key).unwrap().len(), 24);
+    refused(&mount, "GET export/cmac-key/closed", Value::Null, "not exportable");
+    refused(&mount, "GET export/cmac-key/other", Value::Null, "CMAC not supported");
+}
+
+/// The calls of SPIRE's KeyManager plugin for Vault, in their order.
+#[test]
+fn spire_manages_its_keys() {
+    let mount = mount();
+    data(&mount, "GET wrapping_key", Value::Null);
+    for (kind, hash) in [("ecdsa-p256", "sha2-256"), ("ecdsa-p384", "sha2-384"), ("rsa-2048", "sha2-256")] {
+        create(&mount, "spire-x509-CA-A", kind, json!({ "exportable": "false" }));
+        // It reads every key that is listed.
+        mount.check("LIST keys", "", 200, r#"["spire-x509-CA-A"]"#);
+        assert!(public_key(&mount, "spire-x509-CA-A").starts_with("-----BEGIN PUBLIC KEY-----"));
+        let digest = STANDARD.encode(HashFunction::by_name(hash).unwrap().digest(b"text"));
+        let asked = json!({ "input": digest, "prehashed": "true", "signature_algorithm": "pkcs1v15", "marshaling_algorithm": "asn1" });
+        let signature = text(&data(&mount, &format!("POST sign/spire-x509-CA-A/{hash}"), asked)["signature"]);
+        assert!(signature.starts_with("vault:v1:"), "it strips exactly this");
+        let whole = json!({ "input": STANDARD.encode("text"), "signature": signature, "signature_algorithm": "pkcs1v15" });
+        assert_eq!(data(&mount, &format!("POST verify/spire-x509-CA-A/{hash}"), whole)["valid"], true, "{kind}");
+        data(&mount, "POST keys/spire-x509-CA-A/config", json!({ "deletion_allowed": "true" }));
+        done(&mount, "DELETE keys/spire-x509-CA-A", Value::Null);
+    }
 }
 
 #[test]

@@ -171,7 +171,11 @@ pub(crate) fn from_private(context: &Context<'_>, kind: KeyType, mut key: Vec<u8
             public
         }
         KeyType::MlDsa(set) => {
-            let pair = PqdsaKeyPair::from_seed(set.signing(), &key).map_err(|_| wrong())?;
+            let pair = PqdsaKeyPair::from_seed(set.signing(), &key).map_err(|_| {
+                Error::Invalid(
+                    "this is no private key of the type ml-dsa: it needs its seed, and an expanded form must follow from it".into(),
+                )
+            })?;
             pair.public_key().as_ref().to_vec()
         }
         KeyType::SlhDsa(set) => set.public_of(&key).ok_or_else(wrong)?,

@@ -133,6 +133,9 @@ pub(super) const STEPS: &[Step] = &[
     // Tools.
     step("random", "write -format=json -f transit/random/16", 0).arbitrary(&["/data/random_bytes"]),
     step("hash", "write -format=json transit/hash/sha2-512 input=dGV4dA== format=base64", 0),
+    step("a hash of base64 with a line break", "write -format=json transit/hash input=-", 0).stdin("dGV4\ndA==\n"),
+    step("soft delete", "delete -format=json transit/keys/derived/soft-delete", 0).wants(&[Json("/data/soft_deleted", "true")]),
+    step("undo it", "write -format=json -f transit/keys/derived/soft-delete-restore", 0).wants(&[Json("/data/soft_deleted", "false")]),
     step("settings for keys", "write -format=json transit/config/keys disable_upsert=true", 0),
     step("no new keys by encryption", "write transit/encrypt/new plaintext=dGV4dA==", 2).wants(&[Warns("encryption key not found")]),
     step("read the settings for keys", "read -format=json transit/config/keys", 0).wants(&[Json("/data/disable_upsert", "true")]),
