@@ -282,8 +282,8 @@ fn without_name(by: &str) -> &str {
 
 /// What to do when the progress stands at a quorum.
 fn warnings_of(status: &AttemptStatus) -> Vec<String> {
-    let text = "enough shares have come, and the result is on its way to the holder who gave the last one; if this stays so, that connection was \
-                lost or a seal did not answer: enter any one of the shares again, and the result is told there";
+    let text = "enough shares were entered, and the result is being sent to the holder of the last one; if this status does not change, the \
+                connection was lost or a seal is unavailable: enter any of the shares again to receive the result";
     if status.has_quorum() { vec![text.to_owned()] } else { Vec::new() }
 }
 
