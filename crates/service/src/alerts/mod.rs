@@ -284,6 +284,14 @@ impl Alerts {
         *locked(&self.waiting) = recent;
     }
 
+    /// Queues an empty report if there is no other one and a new leader would lack recent ones. Only the answer to a report shows that the leader is new.
+    fn report_when_idle(&self, now: Timestamp) {
+        let has_recent = locked(&self.recent).back().is_some_and(|last| now.since(last.ended) <= RECENT);
+        if has_recent && locked(&self.waiting).is_empty() {
+            self.keep(EndedReport { ended: now, report: Arc::default() });
+        }
+    }
+
     /// Until the next report is due.
     async fn wait(&self) {
         tokio::select! {
@@ -344,6 +352,7 @@ pub(crate) async fn run(service: &Service) -> Duration {
         }
         alerts.wait().await;
         alerts.end_report(service.clock().now());
+        alerts.report_when_idle(service.clock().now());
         // This node may lead by now.
         while !service.store().leads()
             && let Some(next) = { locked(&alerts.waiting).pop_front() }
@@ -412,5 +421,24 @@ impl Service {
     /// Reports about requests that were dropped since this node was opened. For metrics.
     pub fn lost_activity_reports(&self) -> u64 {
         self.alerts().lost()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_node_reports_as_long_as_a_new_leader_would_lack_what_it_saw() {
+        let (alerts, seen) = (Alerts::default(), Timestamp(1_000));
+        let reports_at = |now: Timestamp| {
+            alerts.report_when_idle(now);
+            alerts.report_when_idle(now);
+            locked(&alerts.waiting).drain(..).count()
+        };
+        assert_eq!(reports_at(seen), 0, "it has seen nothing");
+        locked(&alerts.recent).push_back(EndedReport { ended: seen, report: Arc::default() });
+        assert_eq!(reports_at(seen.after(REPORT_PAUSE)), 1);
+        assert_eq!(reports_at(seen.after(RECENT + REPORT_PAUSE)), 0);
     }
 }
