@@ -25,6 +25,8 @@ use crate::records::{RecordError, Records};
 /// How long the coordinator tries to hand the keys to a member that does not answer.
 const HAND_OVER_MAX: Duration = Duration::from_secs(30);
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(200);
+/// How long the answer to the last share waits for the keys to be handed to this node.
+const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
 /// How often a sealed leader looks whether another member could lead, and a node behind asks for the keys again.
 pub(crate) const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
@@ -124,7 +126,7 @@ impl Barrier {
         if progress.open {
             // The coordinator is about to hand the keys over; the answer should already show it.
             let mut open = self.watch_open();
-            let opened = tokio::time::timeout(Duration::from_secs(1), open.wait_for(|open| *open)).await;
+            let opened = tokio::time::timeout(HAND_OVER_WAIT, open.wait_for(|open| *open)).await;
             if opened.is_err() {
                 tracing::warn!("the coordinator is open, but has not handed the keys over yet");
             }
