@@ -318,6 +318,9 @@ pub(crate) struct Dev {
     /// Stop before init
     #[arg(long)]
     pub(crate) uninitialized: bool,
+    /// Of the nodes' configurations; `None`: their default.
+    #[arg(skip)]
+    pub(crate) performance_multiplier: Option<u32>,
 }
 
 /// What `conclave dev --demo` shows.

@@ -86,6 +86,7 @@ pub(crate) fn as_dev(args: &Server) -> Result<Dev, Fault> {
         demo: None,
         sealed: false,
         uninitialized: false,
+        performance_multiplier: None,
     })
 }
 

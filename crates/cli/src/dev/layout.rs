@@ -39,6 +39,9 @@ pub(super) struct Layout {
     /// Where it lies; not kept, so that the folder can be moved while it is stopped.
     #[serde(skip)]
     folder: PathBuf,
+    /// Not kept: the configurations are written once.
+    #[serde(skip)]
+    performance_multiplier: Option<u32>,
 }
 
 /// One node.
@@ -71,7 +74,7 @@ impl Layout {
             .enumerate()
             .map(|(at, pair)| Place { id: format!("n{}", at + 1), api_port: pair[0], cluster_port: pair[1] })
             .collect();
-        let layout = Layout { format: FORMAT, tls: args.tls, nodes: places, folder };
+        let layout = Layout { format: FORMAT, tls: args.tls, nodes: places, folder, performance_multiplier: args.performance_multiplier };
         layout.write()?;
         Ok(layout)
     }
@@ -164,7 +167,7 @@ listener "tcp" {{
 storage "raft" {{
   path    = {data}
   node_id = "{id}"
-}}
+{multiplier}}}
 
 # So that backends can be tried with a provider on this machine.
 outbound {{
@@ -179,6 +182,7 @@ cluster {{
 {members}}}
 "#,
             id = place.id,
+            multiplier = self.performance_multiplier.map(|value| format!("  performance_multiplier = {value}\n")).unwrap_or_default(),
             config = self.config_file(place).display(),
             api = self.api_address(place),
             cluster = self.cluster_address(place),
@@ -276,6 +280,7 @@ mod tests {
             demo: None,
             sealed: false,
             uninitialized: false,
+            performance_multiplier: None,
         }
     }
 

@@ -81,6 +81,7 @@ mod tests {
             demo: None,
             sealed: false,
             uninitialized: false,
+            performance_multiplier: None,
         };
         let layout = Layout::create(folder.path(), &args).unwrap();
         let keys = Keys { shares: vec!["c2hhcmU=".to_owned().into()], root_token: Some("hvs.x".to_owned().into()), threshold: 3 };

@@ -93,6 +93,8 @@ fn dev() -> Dev {
         data_dir: None,
         ready_file: None,
         quiet: true,
+        // A busy machine must not cause an election in the middle of a step.
+        performance_multiplier: Some(4),
         demo: None,
         sealed: false,
         uninitialized: true,

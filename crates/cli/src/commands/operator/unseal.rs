@@ -43,7 +43,13 @@ pub(super) async fn run(client: &Client, printer: &Printer, args: Unseal) -> Res
     let (reset, migrate, undo_restore) = (args.reset, args.migrate, args.undo_restore);
     if share_io::is_typed(args.share.as_deref()) {
         // Nobody should type a share for a node that is not there, or for another cluster.
-        let response = client.request(Method::Get, "sys/seal-status").send().await.map_err(|error| Fault::from(error).during("unseal"))?;
+        let status =
+            async || client.request(Method::Get, "sys/seal-status").send().await.map_err(|error| Fault::from(error).during("unseal"));
+        let mut response = status().await?;
+        // The status is this node's own, which may lag behind the init. `sys/init` has it catch up.
+        if !share_io::is(&Answer::required(&response)?.data, "initialized") && client.sys().initialized().await.unwrap_or(false) {
+            response = status().await?;
+        }
         let fields = Answer::required(&response)?.data;
         if !share_io::is(&fields, "initialized") {
             return Err(Fault::server("there are no shares yet: this cluster is not initialized").cure("conclave operator init"));
