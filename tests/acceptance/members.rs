@@ -68,14 +68,15 @@ async fn bao_and_hvac_change_the_members_at_every_node() {
     bao.check_at(&mut tally, "promote a stranger", second, "operator raft promote nobody", 2, &[Warns("nobody is no member")]);
     bao.check_at(&mut tally, "remove a stranger", first, "operator raft remove-peer nobody", 2, &[Warns("nobody is no member")]);
 
-    bao.check_at(&mut tally, "step-down at a follower", first, "operator step-down", 0, &[]);
-    let peers = bao.run_at(first, "operator raft list-peers -format=json", "").json();
     let leads = |peers: &Value| {
         peers["data"]["config"]["servers"].as_array().and_then(|servers| {
             servers.iter().find(|server| server["leader"] == true).map(|server| server["node_id"].as_str().unwrap_or_default().to_owned())
         })
     };
-    tally.note("another leads", (leads(&peers).is_none_or(|now| now == id(leader))).then(|| peers.to_string()));
+    let before = leads(&bao.run_at(first, "operator raft list-peers -format=json", "").json());
+    bao.check_at(&mut tally, "step-down at a follower", first, "operator step-down", 0, &[]);
+    let after = leads(&bao.run_at(first, "operator raft list-peers -format=json", "").json());
+    tally.note("another leads", (after.is_none() || after == before).then(|| format!("{before:?}, then {after:?}")));
     bao.check_at(&mut tally, "members", second, "operator members", 0, &[Says("true"), Says("false")]);
     bao.check_at(&mut tally, "a write", first, "kv put secret/members value=x", 0, &[]);
 

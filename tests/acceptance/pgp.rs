@@ -159,10 +159,13 @@ async fn what_is_encrypted_to_age_recipients_age_decrypts() {
     }
     cluster.await_sealed(&[0], false, LEADER_TIMEOUT).await;
     let token = opened(&init["root_token"], "ada");
-    let seals = request(port, "GET /v1/sys/seals", &[&format!("X-Vault-Token: {token}")], "").json();
-    let holder = &seals["data"]["shamir"]["holders"][1];
+    let holder = tests::eventually("the share that was seen at the unseal is recorded", LEADER_TIMEOUT, async || {
+        let seals = request(port, "GET /v1/sys/seals", &[&format!("X-Vault-Token: {token}")], "").json();
+        let holder = seals["data"]["shamir"]["holders"][1].clone();
+        if holder["last_verified_time"].is_string() { Ok(holder) } else { Err(seals) }
+    })
+    .await;
     assert_eq!((&holder["name"], &holder["recipient"]), (&json!("Grace"), &json!(second)));
-    assert!(holder["last_verified_time"].is_string(), "it was seen at the unseal: {holder}");
 }
 
 /// Ours: keys in files as people have them, one of each kind; and what comes out goes straight to the next command.

@@ -11,9 +11,10 @@ use crate::check::Want;
 
 /// Whose token a step has if it names none.
 const ROOT: &str = "root";
-/// How long OpenBao may take to make a KV v2 mount usable after it was enabled.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
-const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a server may take for work in the background.
+const PENDING_TIMEOUT: Duration = Duration::from_secs(20);
+const PENDING_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// What OpenBao says of a KV v2 mount that was enabled a moment ago.
 const UPGRADING: &str = "Upgrading from non-versioned to versioned data";
 
 /// A line of a table, made by [`step`].
@@ -34,13 +35,15 @@ pub(crate) struct Step {
     keeps: &'static [(&'static str, &'static str)],
     /// How long to wait before it.
     after: Duration,
+    /// What it says while the server is still at work in the background.
+    pending: &'static str,
     /// Places whose values are arbitrary, and so never compared: random bytes, say.
     pub(crate) arbitrary: &'static [&'static str],
 }
 
 /// For tables: `bao LINE` must end with `code`.
 pub(crate) const fn step(name: &'static str, line: &'static str, code: i32) -> Step {
-    Step { name, line, code, wants: &[], stdin: "", user: ROOT, keeps: &[], after: Duration::ZERO, arbitrary: &[] }
+    Step { name, line, code, wants: &[], stdin: "", user: ROOT, keeps: &[], after: Duration::ZERO, pending: UPGRADING, arbitrary: &[] }
 }
 
 impl Step {
@@ -81,6 +84,12 @@ impl Step {
         self
     }
 
+    /// It is played again while it says this, for a limited time.
+    pub(crate) const fn again_while(mut self, pending: &'static str) -> Step {
+        self.pending = pending;
+        self
+    }
+
     /// What is at these places (see [`crate::compare`]) or below them is arbitrary.
     pub(crate) const fn arbitrary(mut self, places: &'static [&'static str]) -> Step {
         self.arbitrary = places;
@@ -113,10 +122,10 @@ impl Player {
         let token = if step.user.is_empty() { String::new() } else { self.fill(&format!("{{{}}}", step.user)) };
         let stdin = self.fill(step.stdin);
         let at = self.bao.turn();
-        let deadline = Instant::now() + UPGRADE_TIMEOUT;
+        let deadline = Instant::now() + PENDING_TIMEOUT;
         let mut output = self.bao.run_as(at, &args, &token, &stdin);
-        while output.stderr.contains(UPGRADING) && Instant::now() < deadline {
-            std::thread::sleep(UPGRADE_POLL_INTERVAL);
+        while (output.stderr.contains(step.pending) || output.stdout.contains(step.pending)) && Instant::now() < deadline {
+            std::thread::sleep(PENDING_POLL_INTERVAL);
             output = self.bao.run_as(at, &args, &token, &stdin);
         }
         for &(name, pointer) in step.keeps {

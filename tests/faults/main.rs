@@ -375,6 +375,8 @@ async fn full_disk() {
         // Not at once: a node looks twice a second, and ends when an entry does not fit.
         full.iter().for_each(|&at| disks[at].fill_into_the_reserve());
         sleep(millis(dice, 1_000, 1_500)).await;
+        full.iter().for_each(|&at| disks[at].fill_until_no_flush_begins());
+        sleep(Duration::from_secs(2)).await;
         full.iter().for_each(|&at| disks[at].fill());
         sleep(millis(dice, 200, 1_500)).await;
         full.iter().for_each(|&at| disks[at].free());

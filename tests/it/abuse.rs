@@ -223,7 +223,7 @@ async fn connections_leave_the_node_the_files_that_it_needs() {
     const STRANGERS: usize = 400;
     let mut cluster = Cluster::builder().nodes(1).listener(LIMITS).files_max(FILES).open().await;
     let node = &cluster.nodes[0];
-    assert!(node.trace().contains("the limit of open files is low"), "{}", node.trace());
+    node.await_trace("the limit of open files is low").await;
     let (port, pid) = (node.api_port, node.pid());
     let token = format!("X-Vault-Token: {}", cluster.keys().root_token);
     let crowd: Vec<TcpStream> = (0..STRANGERS).map(|_| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap()).collect();

@@ -113,20 +113,26 @@ async fn events_arrive_by_mail_and_by_syslog() {
 
     let log = cluster.folder().join("audit.log");
     client.sys().audit_enable("file", "file", &[("file_path", log.to_str().unwrap())]).await.unwrap();
-    let first = next("the alert is mailed", &mails).await;
-    assert!(
-        first.starts_with("EHLO example.com\r\nMAIL FROM:<conclave@example.com>\r\nRCPT TO:<ann@example.com>\r\nRCPT TO:<ops@"),
-        "{first}"
-    );
-    for part in ["\r\nSubject: [critical] ", ": audit-changed about ", "\r\nMessage-ID: <", "\r\nWhat you can do:\r\n  conclave "] {
-        assert!(first.contains(part), "{part}: {first}");
+    let mut mail = next("an alert is mailed", &mails).await;
+    assert_eq!(next("what was not confirmed is mailed again", &mails).await, mail, "with the same Message-ID");
+    // The use of the root token and the new webhooks are alerts too, which may come first.
+    while !mail.contains(": audit-changed about ") {
+        mail = next("the alert is mailed", &mails).await;
     }
-    assert_eq!(next("what was not confirmed is mailed again", &mails).await, first, "with the same Message-ID");
+    assert!(
+        mail.starts_with("EHLO example.com\r\nMAIL FROM:<conclave@example.com>\r\nRCPT TO:<ann@example.com>\r\nRCPT TO:<ops@"),
+        "{mail}"
+    );
+    for part in ["\r\nSubject: [critical] ", "\r\nMessage-ID: <", "\r\nWhat you can do:\r\n  conclave "] {
+        assert!(mail.contains(part), "{part}: {mail}");
+    }
 
-    let mut buffer = vec![0; 1 << 16];
-    let length = syslog.recv(&mut buffer).unwrap();
-    let message = std::str::from_utf8(&buffer[..length]).unwrap();
-    assert!(message.starts_with("<34>1 20") && message.contains(" alert/open - {") && message.contains("audit-changed"), "{message}");
+    let (mut buffer, mut message) = (vec![0; 1 << 16], String::new());
+    while !message.contains("audit-changed") {
+        let length = syslog.recv(&mut buffer).unwrap();
+        message = String::from_utf8(buffer[..length].to_vec()).unwrap();
+    }
+    assert!(message.starts_with("<34>1 20") && message.contains(" alert/open - {"), "{message}");
 
     // One connection for each event, which ends when the server has read it.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

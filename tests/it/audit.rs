@@ -35,7 +35,7 @@ async fn every_request_and_answer_has_its_record_and_no_record_has_a_secret() {
     let token = format!("X-Vault-Token: {}", cluster.keys().root_token);
 
     // (operation, path, error) of each; and each is answered or denied.
-    client.kv("secret").put("app", fields(json!({"password": CANARY, "pin": 918_273, "list": [CANARY]})), None).await.unwrap();
+    client.kv("secret").put("app", fields(json!({"password": CANARY, "pin": 918_273_645_546_u64, "list": [CANARY]})), None).await.unwrap();
     client.kv("secret").get("app").await.unwrap();
     client.kv_grpc("secret").get("app", None).await.unwrap();
     client.kv("secret").list("").await.unwrap();
@@ -55,7 +55,7 @@ async fn every_request_and_answer_has_its_record_and_no_record_has_a_secret() {
     let seen = &all[begun..];
     let text = fs::read_to_string(&file).unwrap();
     let text_raw = fs::read_to_string(&raw).unwrap();
-    for secret in [CANARY, "918273", "canary-wrong", &cluster.keys().root_token] {
+    for secret in [CANARY, "918273645546", "canary-wrong", &cluster.keys().root_token] {
         assert!(!text.contains(secret), "a record shows a secret");
         assert!(text_raw.contains(secret), "it was there to be seen");
     }
@@ -124,7 +124,10 @@ async fn without_a_record_there_is_no_answer_and_no_change() {
     recovers(&cluster).await;
 
     // Deleted under the open file: what is written there is no record for anybody.
-    fs::remove_dir_all(&folder).unwrap();
+    // The folder is moved first, since the node creates other files in it.
+    let deleted = cluster.folder().join("deleted");
+    fs::rename(&folder, &deleted).unwrap();
+    fs::remove_file(deleted.join(file.file_name().unwrap())).unwrap();
     refuses(&cluster, "the file was deleted").await;
     fs::create_dir(&folder).unwrap();
     recovers(&cluster).await;
@@ -195,7 +198,12 @@ async fn a_file_that_is_moved_deleted_or_replaced_loses_no_record() {
         tests::eventually("records go to the new file", Duration::from_secs(10), grows).await;
     };
     for turn in 0..5 {
-        tokio::time::sleep(Duration::from_millis(30)).await;
+        tests::eventually("requests are answered", Duration::from_secs(30), async || {
+            let text = fs::read_to_string(&file).unwrap();
+            let answers = text.lines().filter(|line| line.contains(r#""type":"response""#) && line.contains("secret/data/app")).count();
+            if answers >= 5 { Ok(()) } else { Err(answers) }
+        })
+        .await;
         fs::rename(&file, at(&format!("audit.log.{turn}"))).unwrap();
         grown(&file).await;
     }

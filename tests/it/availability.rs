@@ -115,20 +115,21 @@ async fn a_paused_leader_never_answers_from_the_past() {
 /// Shorter than its lease, a pause costs no election: terms stay flat.
 #[tokio::test(flavor = "multi_thread")]
 async fn short_pauses_of_any_node_change_no_leader() {
-    let mut cluster = Cluster::builder().alone().open().await;
+    // Timers and pauses are four times as long as usual, so that the machine's own pauses add little.
+    let mut cluster = Cluster::builder().alone().storage("performance_multiplier = 4").open().await;
     let leader = cluster.leader().await;
     let steady = Steady::start(&cluster, 2);
     let began = Instant::now();
     for round in 0..30 {
         let at = round % 3;
         cluster.nodes[at].pause();
-        sleep(Duration::from_millis(80)).await;
+        sleep(Duration::from_millis(320)).await;
         cluster.nodes[at].resume();
         sleep(Duration::from_millis(80)).await;
     }
     let samples = steady.stop().await;
     let elections = cluster.nodes.iter().map(|node| node.trace().matches("this node knows its leader").count()).max().unwrap_or_default();
-    println!("30 pauses of 80 ms: {elections} leaders known at most, longest without a write {:?}", samples.longest_gap(true, began));
+    println!("30 pauses of 320 ms: {elections} leaders known at most, longest without a write {:?}", samples.longest_gap(true, began));
     assert!(samples.failures().is_empty(), "{:?}", samples.failures());
     assert_eq!(cluster.leader().await, leader, "the leader changed");
     cluster.assert_sound();

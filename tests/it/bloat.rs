@@ -200,7 +200,9 @@ async fn a_node_with_very_many_secrets_opens_in_seconds_after_a_stop_and_after_a
     });
     let size = |cluster: &Cluster| {
         let files = |folder: &str| {
-            fs::read_dir(cluster.nodes[0].data_dir.join(folder)).unwrap().map(|entry| entry.unwrap().metadata().unwrap().len()).sum::<u64>()
+            // A merge may remove a file meanwhile.
+            let entries = fs::read_dir(cluster.nodes[0].data_dir.join(folder)).unwrap();
+            entries.filter_map(|entry| entry.unwrap().metadata().ok()).map(|file| file.len()).sum::<u64>()
         };
         [files("table"), files("log"), files("snapshots")].map(|bytes| bytes >> 20)
     };

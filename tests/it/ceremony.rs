@@ -159,8 +159,7 @@ async fn a_wrong_share_is_named_when_it_is_entered_and_the_progress_is_kept() {
         other.keys().shares[3].clone()
     };
     let good = cluster.keys().shares.clone();
-    let given = eventually("the first share", OPEN_MAX, async || cluster.give_share(0, 0).await).await;
-    assert_eq!(given.progress, 1);
+    assert_eq!(crate::ceremony_faults::enter(&cluster, 0, 0).await.progress, 1);
 
     let mistyped = mistype(&good[1]);
     let long = "A".repeat(10_000);
@@ -221,8 +220,7 @@ async fn shares_at_open_nodes_open_one_that_restarted() {
         assert_eq!((idle.sealed, idle.progress, idle.nonce.as_str(), idle.sealed_members.len()), (false, 0, "", 0));
     }
 
-    cluster.nodes[late].kill();
-    cluster.restart(late).await;
+    crate::seals::restart_after_unseal(&mut cluster, late).await;
     let late_id = cluster.nodes[late].id.clone();
     // Until the others reach it again, they know of nobody to open. To give a share again is no error at an open node.
     let first = eventually("a share at an open node counts", OPEN_MAX, async || {

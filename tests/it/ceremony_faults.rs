@@ -11,6 +11,8 @@ use tests::raw::request;
 use tests::{Capture, Cluster, Network, eventually, fields, pass_over};
 use tokio::time::sleep;
 
+use crate::seals::restart_after_unseal;
+
 const OPEN_MAX: Duration = Duration::from_secs(120);
 /// A leader that is cut off steps down, and another one is elected.
 const ELECTION_MAX: Duration = Duration::from_secs(20);
@@ -35,9 +37,15 @@ async fn await_progress(cluster: &Cluster, places: &[usize], progress: u32) {
 }
 
 /// Enters a share, and tries again while there is nobody to hand it to.
-async fn enter(cluster: &Cluster, at: usize, share: usize) -> SealStatus {
+pub(crate) async fn enter(cluster: &Cluster, at: usize, share: usize) -> SealStatus {
+    let mut is_repeated = false;
     eventually(&format!("share {share} at n{}", at + 1), ELECTION_MAX, async || match cluster.give_share(at, share).await {
-        Err(error @ Error::Unavailable { .. }) => Err(error),
+        Err(error @ Error::Unavailable { .. }) => {
+            is_repeated = true;
+            Err(error)
+        }
+        // A node keeps a share that it could not hand on.
+        Err(error) if is_repeated && error.to_string().contains("entered already") => Ok(status(cluster, at).await),
         other => Ok(other.unwrap_or_else(|error| panic!("share {share} at n{}: {error}", at + 1))),
     })
     .await
@@ -138,11 +146,10 @@ async fn a_ceremony_outlives_its_leader_and_restarts_of_nodes() {
 async fn a_seal_throws_the_shares_away_that_were_entered_at_any_node() {
     let mut cluster = Cluster::builder().open().await;
     // At one sealed node among open ones.
-    cluster.nodes[2].kill();
-    cluster.restart(2).await;
+    restart_after_unseal(&mut cluster, 2).await;
     enter(&cluster, 2, 0).await;
     enter(&cluster, 2, 1).await;
-    assert_eq!(status(&cluster, 2).await.progress, 2);
+    await_progress(&cluster, &[2], 2).await;
     cluster.client_at(0).sys().seal().await.unwrap();
     cluster.await_sealed(&[0, 1, 2], true, OPEN_MAX).await;
     await_progress(&cluster, &[0, 1, 2], 0).await;
@@ -314,6 +321,7 @@ async fn a_cluster_without_a_quorum_is_sealed_as_far_as_it_can_be_reached() {
     };
     // One that does not answer hears of it, as long as there is a quorum to write it down.
     cluster.nodes[3].kill();
+    cluster.leader().await;
     assert_eq!(states(&cluster, 0), ["sealed", "sealed", "sealed", "pending"]);
     cluster.restart(3).await;
     cluster.unseal_everywhere().await;

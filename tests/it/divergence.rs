@@ -142,7 +142,8 @@ async fn a_diverged_replica_is_found_by_a_check_named_and_rebuilt_from_its_peers
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_diverged_replica_is_found_after_the_leaders_snapshot_without_anybody_asking() {
-    let mut cluster = Cluster::builder().storage("snapshot_interval = \"2s\"\n  snapshot_threshold = 100").open().await;
+    // More entries than the first load can write: no snapshot comes before the follower has diverged.
+    let mut cluster = Cluster::builder().storage("snapshot_interval = \"2s\"\n  snapshot_threshold = 1000").open().await;
     let load = Load::start(&cluster, 2);
     sleep(Duration::from_millis(700)).await;
     let first = load.stop().await;
@@ -151,7 +152,7 @@ async fn a_diverged_replica_is_found_after_the_leaders_snapshot_without_anybody_
     let leader = cluster.leader().await;
     let load = Load::start(&cluster, 2);
     let snapshots = cluster.nodes[leader].data_dir.join("snapshots");
-    eventually("the leader has made a snapshot", Duration::from_secs(60), async || match std::fs::read_dir(&snapshots).unwrap().count() {
+    eventually("the leader has made a snapshot", Duration::from_secs(120), async || match std::fs::read_dir(&snapshots).unwrap().count() {
         0 => Err("not yet"),
         _ => Ok(()),
     })

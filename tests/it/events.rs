@@ -38,6 +38,8 @@ async fn changes_are_followed_from_node_to_node() {
         assert_eq!(next_path(&mut events).await, format!("secret/data/{name}"));
     }
     cluster.nodes[0].kill();
+    // A write that is forwarded to a dead leader has an unknown outcome.
+    cluster.leader().await;
     write(&writer, "app/3").await;
     write(&writer, "app/4").await;
     assert_eq!(next_path(&mut events).await, "secret/data/app/3", "another node continues where that one has ended");

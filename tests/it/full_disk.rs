@@ -50,6 +50,8 @@ async fn full_disks_stop_writes_only_and_room_brings_them_back() {
     cluster.assert_sound();
 
     // Now to the last byte: still nobody dies, and reads go on.
+    disks.iter().for_each(Disk::fill_until_no_flush_begins);
+    tokio::time::sleep(Duration::from_secs(2)).await;
     disks.iter().for_each(Disk::fill);
     for at in 0..3 {
         let node = cluster.client_at(at);

@@ -115,13 +115,6 @@ async fn await_open(cluster: &Cluster) {
     cluster.await_sealed(&all(cluster), false, OPEN_MAX).await;
 }
 
-async fn await_trace(cluster: &Cluster, at: usize, words: &str) {
-    eventually(&format!("the trace says {words:?}"), OPEN_MAX, async || {
-        if cluster.nodes[at].trace().contains(words) { Ok(()) } else { Err(cluster.nodes[at].tail()) }
-    })
-    .await;
-}
-
 /// Unseals a cluster of one node by its shares, and has the seals changed to those of the configuration.
 async fn unseal_migrating(cluster: &Cluster) {
     for share in &cluster.keys().shares[..THRESHOLD as usize] {
@@ -195,7 +188,7 @@ async fn nodes_unseal_themselves_by_an_hsm_and_wait_for_one_that_is_away() {
     hsm.unplug(true);
     cluster.client_at(0).kv("secret").get("x").await.unwrap();
     restart_all(&mut cluster).await;
-    await_trace(&cluster, 2, "no token in the HSM fits the configuration").await;
+    cluster.nodes[2].await_trace("no token in the HSM fits the configuration").await;
     assert_stays_sealed(&cluster, 2, "without its HSM").await;
     let status = seal_status(&cluster.client_at(2)).await;
     assert_eq!((&status["seals"][0]["healthy"], status["seals"][0]["unhealthy_since"].is_string()), (&json!(false), true));
@@ -223,7 +216,7 @@ async fn a_wrong_pin_is_tried_once() {
     await_open(&cluster).await;
     hsm.write_pin(WRONG_PIN);
     restart_all(&mut cluster).await;
-    await_trace(&cluster, 0, "the PIN is wrong").await;
+    cluster.nodes[0].await_trace("the PIN is wrong").await;
     assert_stays_sealed(&cluster, 0, "by a wrong PIN").await;
     cluster.unseal_everywhere().await;
     // Whatever else needs the HSM does not send it again.
@@ -321,7 +314,7 @@ async fn seals_migrate_to_an_hsm_to_a_new_key_to_a_second_hsm_and_back() {
     .await;
     cluster.reconfigure(&[0], &other);
     restart_all(&mut cluster).await;
-    await_trace(&cluster, 0, "has not wrapped the root key yet (unseal with -migrate adds it) kind=\"pkcs11\" id=\"two\"").await;
+    cluster.nodes[0].await_trace("has not wrapped the root key yet (unseal with -migrate adds it) kind=\"pkcs11\" id=\"two\"").await;
     cluster.reconfigure(&[0], &hsm.seal("one", "root-2", ""));
     restart_all(&mut cluster).await;
     await_open(&cluster).await;
@@ -377,7 +370,7 @@ async fn a_library_that_crashes_or_hangs_takes_only_its_worker_with_it() {
     };
     cluster.reconfigure(&[0], &library("crashes", "abort();"));
     restart_all(&mut cluster).await;
-    await_trace(&cluster, 0, "the library has crashed").await;
+    cluster.nodes[0].await_trace("the library has crashed").await;
     cluster.unseal_everywhere().await;
 
     cluster.reconfigure(&[0], &library("hangs", "for (;;) pause();"));
@@ -391,9 +384,9 @@ async fn a_library_that_crashes_or_hangs_takes_only_its_worker_with_it() {
     let killed = worker().await;
     let status = std::process::Command::new("kill").args(["-9", &killed.to_string()]).status().unwrap();
     assert!(status.success());
-    await_trace(&cluster, 0, "signal: 9").await;
+    cluster.nodes[0].await_trace("signal: 9").await;
     assert_ne!(worker().await, killed, "it is started again");
-    await_trace(&cluster, 0, "did not answer within").await;
+    cluster.nodes[0].await_trace("did not answer within").await;
     cluster.unseal_everywhere().await;
     cluster.mount("secret").await;
     // The worker ends with its node, also if that has no time to say so.

@@ -95,7 +95,7 @@ async fn what_was_done_while_sealed_joins_the_audit_log_and_agrees_with_it() {
     cluster.unseal_everywhere().await;
     let found = await_act(&cluster, &audit, "journal_broken").await;
     assert!(found.iter().all(|record| record["journal"]["holder"] != "mallory"), "{found:?}");
-    assert!(cluster.nodes[0].trace().contains("THE JOURNAL IS BROKEN"), "{}", cluster.nodes[0].tail());
+    cluster.nodes[0].await_trace("THE JOURNAL IS BROKEN").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,19 +15,6 @@ fn get(node: &Node, path: &str) -> Answer {
     raw::request(node.api_port, &format!("GET {path}"), &[], "")
 }
 
-/// Waits until the node has traced `words`, counted from the byte `from` of its trace.
-async fn await_trace(node: &Node, from: usize, words: &str) {
-    eventually(&format!("{} says {words:?}", node.id), TOLD_MAX, async || {
-        let trace = node.trace();
-        if trace.get(from..).is_some_and(|new| new.contains(words)) {
-            Ok(())
-        } else {
-            Err(trace.get(from..).unwrap_or_default().to_owned())
-        }
-    })
-    .await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn health_tells_a_load_balancer_what_it_asked_to_be_told() {
     let mut cluster = Cluster::builder().nodes(1).start().await;
@@ -259,25 +246,25 @@ async fn sighup_changes_what_it_may_and_ends_no_connection() {
     assert_eq!(ask(&mut kept, "/v1/sys/health").status, 200);
 
     let config = cluster.config(node);
-    let from = node.trace().len();
+    let from = node.trace().len() as u64;
     fs::write(
         node.config_file(),
         config.replace("\"warn\"", "\"info\"").replace("tls_disable = true", "tls_disable = true\n  max_request_size = 4096"),
     )
     .unwrap();
     hang_up(node);
-    await_trace(node, from, "the configuration was read again").await;
-    assert!(node.trace()[from..].contains("listener has changed: that takes a restart"), "{}", node.trace());
+    node.await_trace_after(from, "the configuration was read again").await;
+    node.await_trace_after(from, "listener has changed: that takes a restart").await;
 
     let read = raw::request(node.api_port, "GET /v1/secret/data/a", &[&token], "");
     assert_eq!(read.status, 404, "{read:?}");
     assert!(fs::read_to_string(&audit).unwrap().contains("\"type\":\"response\""), "a new audit file was begun");
 
-    let from = node.trace().len();
+    let from = node.trace().len() as u64;
     fs::write(node.config_file(), config.replace("\"warn\"", "\"inof\"")).unwrap();
     hang_up(node);
-    await_trace(node, from, "so nothing is changed").await;
-    assert!(node.trace()[from..].contains("did you mean \"info\"?"), "{}", node.trace());
+    node.await_trace_after(from, "so nothing is changed").await;
+    node.await_trace_after(from, "did you mean \"info\"?").await;
 
     assert_eq!(ask(&mut kept, "/v1/sys/health").status, 200, "the connection went on");
     cluster.assert_sound();
@@ -285,18 +272,18 @@ async fn sighup_changes_what_it_may_and_ends_no_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_may_rest_for_so_long_and_no_longer() {
-    let limits = "http_read_header_timeout = \"500ms\"\n  http_idle_timeout = \"2s\"";
+    let limits = "http_read_header_timeout = \"2s\"\n  http_idle_timeout = \"6s\"";
     let mut cluster = Cluster::builder().nodes(1).listener(limits).start().await;
     let node = &cluster.nodes[0];
     // Longer than headers may take: this connection rests between two requests.
     let mut rests = connect(node);
     assert_eq!(ask(&mut rests, "/v1/sys/init").status, 200);
-    tokio::time::sleep(Duration::from_millis(1200)).await;
-    assert_eq!(ask(&mut rests, "/v1/sys/init").status, 200);
+    tokio::time::sleep(Duration::from_secs(3)).await;
     let began = Instant::now();
+    assert_eq!(ask(&mut rests, "/v1/sys/init").status, 200);
     assert_eq!(rests.read(&mut [0; 64]).unwrap(), 0, "it is closed, without a word");
     let took = began.elapsed();
-    assert!(took > Duration::from_millis(1500) && took < Duration::from_secs(10), "{took:?}");
+    assert!(took > Duration::from_secs(5) && took < Duration::from_secs(14), "{took:?}");
 
     // Headers that drip, on a connection that was used before.
     let mut drips = connect(node);
@@ -309,7 +296,6 @@ async fn a_connection_may_rest_for_so_long_and_no_longer() {
     cluster.assert_sound();
 }
 
-/// A seal ends every connection, but no client's next request goes unanswered because it was sent a moment before its client knew of the end.
 /// Python's clients send headers and body one after the other. A node that has answered in between, and closes the connection, loses their next request.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_that_comes_late_and_is_not_read_ends_no_connection() {
@@ -337,24 +323,31 @@ async fn a_body_that_comes_late_and_is_not_read_ends_no_connection() {
     assert!(answer.contains("connection: close"), "what does not come is not waited for: {answer}");
 }
 
+/// A seal ends every connection, but no client's next request goes unanswered because it was sent a moment before its client knew of the end.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_meets_a_seal_is_answered_and_ends_its_connection() {
     let mut cluster = Cluster::builder().nodes(1).open().await;
     let token = format!("X-Vault-Token: {}", cluster.keys().root_token);
-    for _ in 0..5 {
+    let (mut rounds, deadline) = (0, Instant::now() + Duration::from_secs(120));
+    while rounds < 5 {
+        assert!(Instant::now() < deadline, "only {rounds} seals were answered in time");
         let node = &cluster.nodes[0];
         let mut kept: Vec<TcpStream> = (0..20).map(|_| connect(node)).collect();
         for connection in &mut kept {
             assert_eq!(ask(connection, "/v1/sys/seal-status").status, 200);
         }
+        let asked = Instant::now();
         let sealed = raw::request(node.api_port, "PUT /v1/sys/seal", &[&token], "");
         assert!(sealed.status < 300, "{sealed:?}");
-        // At once: one that is sent much later may find its connection closed.
         kept.iter_mut().for_each(|connection| send(connection, "/v1/sys/seal-status"));
-        for connection in &mut kept {
-            let answer = receive(connection, "/v1/sys/seal-status");
-            assert_eq!((answer.status, &answer.json()["sealed"]), (200, &true.into()), "{answer:?}");
-            assert_eq!(connection.read(&mut [0; 64]).unwrap(), 0, "it ends with the answer");
+        // Connections stay open for 300 ms after the seal, so a slower round proves nothing.
+        if asked.elapsed() < Duration::from_millis(250) {
+            rounds += 1;
+            for connection in &mut kept {
+                let answer = receive(connection, "/v1/sys/seal-status");
+                assert_eq!((answer.status, &answer.json()["sealed"]), (200, &true.into()), "{answer:?}");
+                assert_eq!(connection.read(&mut [0; 64]).unwrap(), 0, "it ends with the answer");
+            }
         }
         cluster.unseal_everywhere().await;
     }

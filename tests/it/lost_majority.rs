@@ -20,14 +20,6 @@ fn recover(cluster: &Cluster, at: usize) -> Output {
     tokio::task::block_in_place(|| command.run())
 }
 
-async fn await_trace(cluster: &Cluster, at: usize, text: &str) {
-    eventually(&format!("the trace says {text:?}"), TOLD_MAX, async || {
-        let trace = cluster.nodes[at].trace();
-        if trace.contains(text) { Ok(()) } else { Err("it does not".to_owned()) }
-    })
-    .await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_survivor_goes_on_alone_and_tells_the_lost_members_should_they_come_back() {
     let mut cluster = Cluster::builder().open().await;
@@ -50,8 +42,8 @@ async fn the_survivor_goes_on_alone_and_tells_the_lost_members_should_they_come_
     tokio::task::block_in_place(|| save.run().expect_code(0));
     let told = request(cluster.nodes[0].api_port, "GET /v1/sys/host-info", &[&format!("X-Vault-Token: {token}")], "");
     assert_eq!(told.status, 200, "{told:?}");
-    await_trace(&cluster, 0, "there is no leader with a quorum").await;
-    assert!(cluster.nodes[0].trace().contains("n2 cannot be reached"));
+    cluster.nodes[0].await_trace("there is no leader with a quorum").await;
+    cluster.nodes[0].await_trace("n2 cannot be reached").await;
 
     cluster.nodes[0].stop();
     // Only root can change the owner of a folder; for other users this part is left out.
@@ -81,7 +73,7 @@ async fn the_survivor_goes_on_alone_and_tells_the_lost_members_should_they_come_
     }
     for at in [1, 2] {
         cluster.nodes[at].wait(TOLD_MAX);
-        assert!(cluster.nodes[at].trace().contains("THE CLUSTER HAS GONE ON WITHOUT THIS NODE"), "{}", cluster.nodes[at].tail());
+        cluster.nodes[at].await_trace("THE CLUSTER HAS GONE ON WITHOUT THIS NODE").await;
         cluster.nodes[at].start();
         cluster.nodes[at].wait(TOLD_MAX);
         assert!(cluster.nodes[at].tail().contains("does not start any more"), "{}", cluster.nodes[at].tail());
@@ -127,9 +119,9 @@ async fn members_that_were_never_lost_go_on_whoever_says_that_they_were() {
     tokio::task::block_in_place(|| forced.run().expect_code(0));
     cluster.restart(2).await;
     cluster.unseal_at(&[2]).await;
-    await_trace(&cluster, 2, "DOES NOT END").await;
+    cluster.nodes[2].await_trace("DOES NOT END").await;
     for at in [0, 1] {
-        await_trace(&cluster, at, "A MEMBER HAS GONE ON ALONE").await;
+        cluster.nodes[at].await_trace("A MEMBER HAS GONE ON ALONE").await;
         assert!(cluster.nodes[at].is_running());
         cluster.client_at(at).kv("secret").get("x").await.unwrap();
     }

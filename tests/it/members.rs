@@ -141,9 +141,13 @@ async fn nodes_that_join_under_load_take_the_places_of_others() {
         let made = tokio::task::block_in_place(|| at(cluster, 0, &words).run().expect_code(0).json());
         cluster.nodes[node].give_join_token(made["join_token"].as_str().expect("a token is text"));
         await_member(cluster, 0, &format!("{id}V")).await;
-        // At a node that is open already.
-        cluster.unseal_at(&[0]).await;
-        cluster.await_sealed(&[node], false, CHANGE_MAX).await;
+        // At a node that is open already. That takes no share while it cannot reach the sealed one.
+        eventually(&format!("{id} is open"), CHANGE_MAX, async || {
+            cluster.unseal_at(&[0]).await;
+            let status = cluster.client_at(node).sys().seal_status().await.map_err(|error| error.to_string())?;
+            if status.sealed { Err("it is sealed".to_owned()) } else { Ok(()) }
+        })
+        .await;
     };
     join(&cluster, 1).await;
     join(&cluster, 2).await;
@@ -197,7 +201,7 @@ async fn a_dead_member_is_removed_by_itself_where_that_is_turned_on() {
     .await;
     assert!(killed.elapsed() > Duration::from_secs(55), "removed after {:?}", killed.elapsed());
     // Of three nobody is removed: too few would be left.
-    assert!(cluster.nodes[leader].trace().contains("autopilot changes the members"));
+    cluster.nodes[leader].await_trace("autopilot changes the members").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,8 @@
 //! Intervals are so long that none ends in a test. Of what is let through only so much is certain: a node that does not hear from the leader in time has a part
 //! of the limit for itself.
 
+use std::time::{Duration, Instant};
+
 use client::Method;
 use serde_json::json;
 use tests::Cluster;
@@ -18,11 +20,18 @@ async fn limited(rate: u64) -> Cluster {
     cluster
 }
 
-/// The answers to `count` requests, sent to all nodes in turn.
-fn send(cluster: &Cluster, count: usize) -> Vec<Answer> {
+/// The answers to `count` requests, sent to all nodes in turn, and how many of them may have been counted twice: by the leader, and by a node that
+/// stopped waiting for its answer.
+fn send(cluster: &Cluster, count: usize) -> (Vec<Answer>, usize) {
     let token = format!("X-Vault-Token: {}", cluster.keys().root_token);
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.api_port).collect();
-    (0..count).map(|at| request(ports[at % ports.len()], "GET /v1/secret/data/none", &[&token], "")).collect()
+    let (mut answers, mut slow) = (Vec::new(), 0);
+    for port in ports.iter().cycle().take(count) {
+        let began = Instant::now();
+        answers.push(request(*port, "GET /v1/secret/data/none", &[&token], ""));
+        slow += usize::from(began.elapsed() >= Duration::from_millis(500));
+    }
+    (answers, slow)
 }
 
 fn passed(answers: &[Answer]) -> usize {
@@ -32,9 +41,9 @@ fn passed(answers: &[Answer]) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_asks_all_nodes_has_one_limit_and_not_three() {
     let mut cluster = limited(30).await;
-    let answers = send(&cluster, 150);
+    let (answers, slow) = send(&cluster, 150);
     let passed = passed(&answers);
-    assert!((30..=60).contains(&passed), "{passed} of 150 were let through");
+    assert!(passed + slow >= 30 && passed <= 60, "{passed} of 150 were let through");
     let refused: Vec<&Answer> = answers.iter().filter(|answer| answer.status == 429).collect();
     assert_eq!(refused.len() + passed, 150);
     for answer in refused {
@@ -56,12 +65,13 @@ async fn a_client_that_asks_all_nodes_has_one_limit_and_not_three() {
 #[tokio::test(flavor = "multi_thread")]
 async fn another_leader_goes_on_counting_where_the_last_one_was() {
     let mut cluster = limited(90).await;
-    let before = passed(&send(&cluster, 60));
-    assert_eq!(before, 60);
+    let (before, slow_before) = send(&cluster, 60);
+    assert_eq!(passed(&before), 60);
     let old = cluster.leader().await;
     cluster.client_at(old).request(Method::Post, "sys/step-down").send().await.unwrap();
     assert_ne!(cluster.leader().await, old);
-    let after = passed(&send(&cluster, 200));
-    assert!((30..=75).contains(&after), "{after} more were let through");
+    let (after, slow_after) = send(&cluster, 200);
+    let after = passed(&after);
+    assert!(after + slow_before + slow_after >= 30 && after <= 75, "{after} more were let through");
     cluster.assert_sound();
 }

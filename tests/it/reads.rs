@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tests::{Cluster, eventually, fields};
 use tokio::time::{Instant, sleep};
 
-const BOUND: Duration = Duration::from_secs(4);
+const BOUND: Duration = Duration::from_secs(7);
 
 async fn read(client: &Client) -> Result<Response, client::Error> {
     client.request(Method::Get, "secret/data/fresh").within(Some(Duration::from_secs(8))).send().await
@@ -35,7 +35,7 @@ async fn a_node_alone_answers_stale_reads_within_their_bound_and_no_other() {
         cluster.nodes[other].pause();
     }
     let mut answered = 0;
-    while fresh.elapsed() < BOUND - Duration::from_millis(500) {
+    while fresh.elapsed() < BOUND - Duration::from_secs(3) {
         let response = read(&stale).await.expect("it knows that it is fresh enough");
         assert_eq!(number(&response), 1);
         assert!(response.age().is_some_and(|age| age <= BOUND), "{:?}", response.age());

@@ -34,7 +34,7 @@ async fn a_wiped_node_comes_back_by_itself_and_nothing_acknowledged_is_lost() {
     cluster.restart(wiped).await;
     await_trace(&cluster, wiped, CAUGHT_UP, 1).await;
     let report = load.stop().await;
-    assert!(cluster.nodes[wiped].trace().contains("this node has lost its data"));
+    cluster.nodes[wiped].await_trace("this node has lost its data").await;
     assert!(cluster.nodes[leader].is_running() && cluster.leader().await == leader, "the leader takes no harm");
     cluster.await_caught_up(wiped, CAUGHT_UP_MAX).await;
     cluster.unseal_at(&[wiped]).await;

@@ -105,10 +105,14 @@ async fn a_restore_that_is_killed_at_any_moment_is_done_or_undone() {
         restore(&cluster.nodes[asked].api_address(), &cluster.keys().root_token, &snapshot).expect_code(0);
         assert_eq!(state(&cluster).await, "saved");
         for node in &cluster.nodes {
-            let files = std::fs::read_dir(node.data_dir.join("snapshots")).unwrap();
-            let left: Vec<_> =
-                files.map(|file| file.unwrap().file_name().into_string().unwrap()).filter(|name| name.ends_with(".tmp")).collect();
-            assert!(left.is_empty(), "{} keeps {left:?}", node.id);
+            // Raft's own snapshots have such a name while they are written.
+            eventually(&format!("{} keeps no temporary file", node.id), Duration::from_secs(20), async || {
+                let files = std::fs::read_dir(node.data_dir.join("snapshots")).unwrap();
+                let left: Vec<_> =
+                    files.map(|file| file.unwrap().file_name().into_string().unwrap()).filter(|name| name.ends_with(".tmp")).collect();
+                if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+            })
+            .await;
         }
         println!("{what}");
     }

@@ -208,7 +208,9 @@ async fn the_runbook_shows_what_the_commands_say() {
     let shown = play(decode, &[("One-time password (not shown): ", &otp)]);
     page.shows("operator generate-root -otp=- -decode=ENCODED", &normal(&shown, &known));
 
-    page.shows("operator rotate", &normal(&play(with_token(&cluster, 0, "operator rotate"), &[]), &known));
+    // Each node that writes after the rotation, if only an alert, counts a block of encryptions in advance.
+    let counts = [1, 2, 3].map(|blocks| (format!("Encryption Count    {}", blocks * 65_536), "Encryption Count    0"));
+    page.shows("operator rotate", &normal(&play(with_token(&cluster, 0, "operator rotate"), &[]), &counts));
     page.shows("operator rotation", &normal(&play(with_token(&cluster, 0, "operator rotation"), &[]), &known));
     let journal = Command::new("operator journal verify").arg(format!("-data={}", cluster.nodes[0].data_dir.display()));
     let shown = play(journal, &[]);

@@ -61,6 +61,11 @@ async fn rot_in_a_running_node_is_found_named_and_mended() {
     let mut cluster = Cluster::builder().storage(lines).open().await;
     let load = Load::start(&cluster, 2);
     sleep(Duration::from_secs(3)).await;
+    eventually("every node has made a snapshot", FOUND_MAX, async || {
+        let has_one = |node: &tests::Node| fs::read_dir(node.data_dir.join("snapshots")).unwrap().next().is_some();
+        if cluster.nodes.iter().all(has_one) { Ok(()) } else { Err("not yet") }
+    })
+    .await;
     let report = load.stop().await;
     let victim = (cluster.leader().await + 1) % 3;
     let data = cluster.nodes[victim].data_dir.clone();

@@ -8,9 +8,9 @@ use serde_json::json;
 use tests::{Cluster, fields};
 
 const WAIT: Duration = Duration::from_secs(60);
-/// In seconds: the token of the service is renewed all the time, and then replaced.
-const TOKEN_TTL: u64 = 4;
-const TOKEN_TTL_MAX: u64 = 8;
+/// In seconds: the token of the service is renewed, and then replaced. A third of its time is left for a renewal, and an election fits into that.
+const TOKEN_TTL: u64 = 15;
+const TOKEN_TTL_MAX: u64 = 25;
 
 #[derive(Deserialize)]
 struct Database {
@@ -20,8 +20,7 @@ struct Database {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_outlives_its_token_a_rotation_and_the_leader() {
-    // The usual timers: no token can be renewed while there is no leader, and this one must not end meanwhile.
-    let mut cluster = Cluster::builder().nodes(3).storage("performance_multiplier = 1").open().await;
+    let mut cluster = Cluster::builder().open().await;
     let admin = cluster.client();
     let write = async |path: &str, body: serde_json::Value| {
         let sent = admin.request(Method::Post, path).body(&body).send().await;
@@ -52,12 +51,13 @@ async fn a_service_outlives_its_token_a_rotation_and_the_leader() {
     cluster.nodes[leader].kill();
     let began = Instant::now();
     // Longer than any of its tokens lives.
-    while began.elapsed() < Duration::from_secs(2 * TOKEN_TTL_MAX) {
+    while began.elapsed() < Duration::from_secs(TOKEN_TTL_MAX + 2) {
         let read: Database = service.kv("secret").read("app").await.unwrap();
         assert_eq!(read.password, "two");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     put("three").await;
+    let began = Instant::now();
     while database.get().password != "three" {
         assert!(began.elapsed() < WAIT);
         tokio::time::sleep(Duration::from_millis(50)).await;

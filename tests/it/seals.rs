@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::Method;
+use client::{Method, SecretString};
 use proto::peer::KeyringKeyRequest;
 use proto::peer::ceremony_client::CeremonyClient;
 use serde_json::{Value, json};
@@ -64,7 +64,11 @@ async fn unseal_migrating(cluster: &Cluster) {
         let client = cluster.client_at(share % cluster.nodes.len());
         let body = json!({ "key": cluster.keys().shares[share], "migrate": true });
         eventually(&format!("share {share}"), OPEN_MAX, async || {
-            client.request(Method::Put, "sys/unseal").body(&body).send().await.map(drop)
+            match client.request(Method::Put, "sys/unseal").body(&body).send().await {
+                // By an attempt that got no answer.
+                Err(error) if error.to_string().contains("entered already") => Ok(()),
+                sent => sent.map(drop),
+            }
         })
         .await;
     }
@@ -311,9 +315,26 @@ async fn await_handed_over(cluster: &mut Cluster, at: usize, before: usize) {
     .await;
 }
 
+/// A node writes down that it is open once it has set encryptions aside. Its first write waits for that too.
+async fn await_marked_open(cluster: &Cluster, at: usize) {
+    let client = cluster.client_at(at);
+    let kv = client.kv("secret");
+    eventually("it writes", OPEN_MAX, async || kv.put("mark", fields(json!({"a": 1})), None).await.map(drop)).await;
+    sleep(Duration::from_secs(1)).await;
+}
+
 async fn kill_and_restart(cluster: &mut Cluster, at: usize) {
     cluster.nodes[at].kill();
     cluster.restart(at).await;
+}
+
+/// Kills and restarts a node just after the first unseal, so that it is sealed and no share counts.
+pub(crate) async fn restart_after_unseal(cluster: &mut Cluster, at: usize) {
+    await_handed_over(cluster, at, 0).await;
+    kill_and_restart(cluster, at).await;
+    // A follower may have handed its share on once more before it learned that the unseal was over.
+    let (client, proof) = (cluster.client_at(at), SecretString::from(cluster.keys().shares[0].clone()));
+    eventually("the shares are reset", OPEN_MAX, async || client.sys().unseal_reset(&proof).await).await;
 }
 
 /// What an open node says to somebody who asks for the keys.
@@ -337,17 +358,17 @@ async fn a_restarted_node_is_opened_by_its_peers_only_where_that_is_on_and_withi
     }
     assert_stays_sealed(&cluster, 0, "though no peer is open").await;
     cluster.unseal_everywhere().await;
-    sleep(Duration::from_secs(1)).await;
+    await_marked_open(&cluster, 1).await;
 
     // Within the window, as often as is allowed.
     for _ in 0..2 {
         kill_and_restart(&mut cluster, 1).await;
         cluster.await_sealed(&[1], false, OPEN_MAX).await;
-        sleep(Duration::from_secs(1)).await;
+        await_marked_open(&cluster, 1).await;
     }
     kill_and_restart(&mut cluster, 1).await;
     assert_stays_sealed(&cluster, 1, "though the count was used up").await;
-    assert!(cluster.nodes[1].trace().contains("rejoin_count"), "its trace tells why");
+    cluster.nodes[1].await_trace("rejoin_count").await;
     // The shares do.
     let before = handed_over(&cluster, 2);
     cluster.unseal_at(&[1]).await;
@@ -360,7 +381,7 @@ async fn a_restarted_node_is_opened_by_its_peers_only_where_that_is_on_and_withi
     sleep(Duration::from_secs(11)).await;
     cluster.restart(2).await;
     assert_stays_sealed(&cluster, 2, "though it was away for too long").await;
-    assert!(cluster.nodes[2].trace().contains("rejoin_within"), "its trace tells why");
+    cluster.nodes[2].await_trace("rejoin_within").await;
     cluster.unseal_at(&[2]).await;
 
     // What was given and refused is in the journals.
@@ -379,12 +400,13 @@ async fn a_restarted_node_is_opened_by_its_peers_only_where_that_is_on_and_withi
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seal_ends_the_leave_to_rejoin_and_a_stolen_certificate_gets_nothing() {
     let mut cluster = Cluster::builder().more(&REJOIN.replace("10s", "15m")).open().await;
-    sleep(Duration::from_secs(1)).await;
+    await_marked_open(&cluster, 1).await;
 
     // A copied certificate beside the running node, one of no member, one of another cluster.
     let certs = cluster.certs();
     let refused = ask_for_keys(&cluster, 0, (&certs, "n2")).await;
     assert!(refused.message().contains("open already"), "{refused}");
+    cluster.nodes[0].await_trace("refused to open a node").await;
     let trace = cluster.nodes[0].trace();
     assert!(trace.lines().any(|line| line.contains("ERROR") && line.contains("refused to open a node")), "{trace}");
     let stolen = cluster.folder().join("stolen");
@@ -404,6 +426,7 @@ async fn a_seal_ends_the_leave_to_rejoin_and_a_stolen_certificate_gets_nothing()
     assert!(refused.message().contains("does not answer"), "{refused}");
 
     // The cluster is sealed and opened again while a node is away: it was not seen open since.
+    cluster.leader().await;
     cluster.client_at(0).sys().seal().await.unwrap();
     cluster.await_sealed(&[0, 2], true, SEAL_ALL_MAX).await;
     cluster.unseal_at(&[0, 2]).await;
@@ -411,11 +434,12 @@ async fn a_seal_ends_the_leave_to_rejoin_and_a_stolen_certificate_gets_nothing()
     sleep(Duration::from_secs(31)).await;
     cluster.restart(1).await;
     assert_stays_sealed(&cluster, 1, "though the cluster was sealed since").await;
-    assert!(cluster.nodes[1].trace().contains("sealed on purpose"), "its trace tells why");
+    cluster.nodes[1].await_trace("sealed on purpose").await;
     cluster.unseal_at(&[1]).await;
-    sleep(Duration::from_secs(1)).await;
+    await_marked_open(&cluster, 1).await;
     kill_and_restart(&mut cluster, 1).await;
     cluster.await_sealed(&[1], false, OPEN_MAX).await;
+    await_marked_open(&cluster, 1).await;
 
     // One that was sealed alone waits for shares, whether it restarts or not; and may rejoin again once it was opened by them.
     cluster.client_at(1).request(Method::Put, "sys/seal").body(&json!({ "node": "n2" })).send().await.unwrap();
@@ -424,7 +448,7 @@ async fn a_seal_ends_the_leave_to_rejoin_and_a_stolen_certificate_gets_nothing()
     kill_and_restart(&mut cluster, 1).await;
     assert_stays_sealed(&cluster, 1, "though it was sealed on purpose before it restarted").await;
     cluster.unseal_at(&[1]).await;
-    sleep(Duration::from_secs(1)).await;
+    await_marked_open(&cluster, 1).await;
     kill_and_restart(&mut cluster, 1).await;
     cluster.await_sealed(&[1], false, OPEN_MAX).await;
     cluster.assert_sound();

@@ -261,14 +261,21 @@ async fn a_node_that_dies_while_it_restores_leaves_everything_as_it_was() {
     let (address, token, path) = (cluster.nodes[victim].api_address(), cluster.keys().root_token.clone(), snapshot.clone());
     let restoring = std::thread::spawn(move || Command::new("operator snapshot restore").to(&address, &token).arg(&path).run());
     let other = (victim + 1) % 3;
-    let staged = eventually("records are staged", SETTLE_MAX, async || {
-        let progress = run_progress(&cluster, other);
-        progress["restore"]["staged"].as_u64().filter(|staged| *staged > 2).ok_or_else(|| progress.to_string())
+    let watcher = cluster.client_at(other);
+    eventually("records are staged", SETTLE_MAX, async || {
+        // It stands still from this request until it is killed, so that it cannot finish in between.
+        cluster.nodes[victim].pause();
+        let answer = watcher.request(Method::Get, "sys/storage/raft/snapshot/progress").send().await.unwrap();
+        let restore = answer.json::<Value>().unwrap()["data"]["restore"].clone();
+        if restore["staged"].as_u64() > Some(2) {
+            return Ok(());
+        }
+        cluster.nodes[victim].resume();
+        Err(restore)
     })
     .await;
     cluster.nodes[victim].kill();
     restoring.join().unwrap().expect_code(2);
-    assert!(staged > 2);
     assert_eq!(get(&cluster.client_at(other), "later").await, Some("is kept".into()));
     // What is left keeps the next one waiting until it is old, or until it is cancelled.
     let busy = run(&cluster, other, "operator snapshot restore", &snapshot).expect_code(2);
@@ -321,16 +328,13 @@ async fn scheduled_snapshots_are_kept_pruned_and_tried() {
     // No more of them: the newest is damaged, and a drill says so.
     let config = json!({ "interval": "100h", "retain": 2, "path_prefix": folder, "file_prefix": "often", "storage_type": "local",
         "local_max_space": 100_000_000, "drill": false });
+    // With it goes its status, so that only the snapshot of the new schedule is waited for.
+    client.request(Method::Delete, name).send().await.unwrap();
     client.request(Method::Post, name).body(&config).send().await.unwrap();
     let drill = || Command::new("operator snapshot drill often").to(&cluster.nodes[0].api_address(), &cluster.keys().root_token).run();
     eventually("the last one was taken", SETTLE_MAX, async || {
-        let next = status().await["next_snapshot_start"].as_str().map(str::to_owned);
-        let told = status().await["last_snapshot_end"].as_str().map(str::to_owned);
-        if next > told.clone().map(|told| format!("{told}~")) || next.as_deref() > told.as_deref() {
-            Ok(())
-        } else {
-            Err(format!("{next:?} {told:?}"))
-        }
+        let told = status().await;
+        if told["last_snapshot_end"].is_string() { Ok(()) } else { Err(told) }
     })
     .await;
     tokio::time::sleep(Duration::from_secs(2)).await;

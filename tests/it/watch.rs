@@ -80,6 +80,8 @@ async fn the_page_tells_every_metric_and_alerts_and_dashboard_name_no_other() {
             "conclave_audit_device_failures_total",
             "conclave_audit_sink_lag_seconds",
             "conclave_raft_member_silence_seconds",
+            "conclave_member_clock_ahead_seconds",
+            "conclave_alerts_open",
         ];
         match wanted.iter().find(|name| !found.contains_key(**name)) {
             Some(name) => Err(format!("{name} (the leader is {leader})")),
@@ -257,7 +259,7 @@ async fn traces_can_be_followed_until_the_node_is_sealed() {
     };
     // Until it follows, nothing that happens is for it: so it happens several times.
     let pid = Pid::from_raw(i32::try_from(cluster.nodes[0].pid()).unwrap()).unwrap();
-    for _ in 0..5 {
+    for _ in 0..20 {
         kill_process(pid, Signal::HUP).unwrap();
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

@@ -128,6 +128,11 @@ impl Disk {
         self.fill_but(RESERVE_BYTES / 2);
     }
 
+    /// Leaves too little for a flush of the table to begin, and enough for one that has begun. A node ends if that does not fit.
+    pub fn fill_until_no_flush_begins(&self) {
+        self.fill_but(RESERVE_BYTES / 8);
+    }
+
     /// Leaves at most `left` bytes free.
     pub fn fill_but(&self, left: u64) {
         let mut file = OpenOptions::new().create(true).append(true).open(self.ballast()).expect("a file can be made");

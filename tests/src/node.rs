@@ -20,6 +20,8 @@ const START_MAX: Duration = Duration::from_secs(10);
 const STOP_MAX: Duration = Duration::from_secs(120);
 /// Lines of a trace that are printed when a test fails.
 const TAIL_LINES: usize = 60;
+/// How long a line of the trace is waited for.
+const TRACE_MAX: Duration = Duration::from_secs(120);
 
 /// One node of a [`crate::Cluster`], running or not. Dropped, it is killed.
 pub struct Node {
@@ -248,6 +250,17 @@ impl Node {
     /// Sets the highest memory use that the system remembers (`VmHWM`) to what is in use now (proc(5), `clear_refs`). Without root it stays as it is.
     pub fn reset_memory_peak(&self) {
         let _ = std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5");
+    }
+
+    /// Waits until its trace has `words`. A thread of its own writes the trace, so a line may come after the answer that it is about.
+    pub async fn await_trace(&self, words: &str) {
+        self.await_trace_after(0, words).await;
+    }
+
+    /// [`Node::await_trace`] for what follows the first `bytes`.
+    pub async fn await_trace_after(&self, bytes: u64, words: &str) {
+        let has_words = async || if self.trace_after(bytes).contains(words) { Ok(()) } else { Err(self.tail()) };
+        crate::eventually(&format!("the trace of {} says {words:?}", self.id), TRACE_MAX, has_words).await;
     }
 
     /// The last lines of its trace.

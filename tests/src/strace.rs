@@ -24,7 +24,7 @@ impl Strace {
     }
 
     /// Does to these calls of `pid` what `injection` says, in strace's words: `signal=KILL:when=3`, say. Counts for each thread by itself.
-    /// Returns once every thread is attached.
+    /// Returns once every thread is attached, or the process has ended.
     pub fn calls(pid: u32, calls: &str, injection: &str) -> Strace {
         let child = Command::new("strace")
             .args(["-f", "-qq", "-o", "/dev/null", "-e", &format!("trace={calls}")])
@@ -40,7 +40,9 @@ impl Strace {
             let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
             tasks.map(|task| std::fs::read_to_string(task.path().join("status")).unwrap_or_default()).all(|status| status.contains(&own))
         };
-        while !is_attached() {
+        // A call in the background may have ended the process already.
+        let has_ended = || std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| status.contains("State:\tZ"));
+        while !is_attached() && !has_ended() {
             assert!(Instant::now() < deadline, "strace does not attach to {pid} (that takes root)");
             std::thread::sleep(Duration::from_millis(5));
         }

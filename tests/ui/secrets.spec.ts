@@ -1,6 +1,6 @@
 // Secrets: two people change the same one, a path is denied, and a folder has a hundred thousand names.
 import { expect, expectAccessible, test } from './browser.ts';
-import type { Cluster } from './cluster.ts';
+import { type Cluster, waitFor } from './cluster.ts';
 import { takePictures } from './pictures.ts';
 
 test('a secret that two people change keeps the changes of both', async ({ cluster, visit }) => {
@@ -94,7 +94,12 @@ async function writeNames(cluster: Cluster): Promise<void> {
   const write = async () => {
     for (let some = names.splice(0, WRITES); some.length > 0; some = names.splice(0, WRITES)) {
       const operations = some.map((name) => ({ operation: 'update', path: `many/${name}`, body: { value: 'example' } }));
-      await cluster.request('POST', 'sys/transaction', { operations });
+      // Under this load the leader may change. The same writes can safely be sent again.
+      await waitFor('written names', () =>
+        cluster.request('POST', 'sys/transaction', { operations }).catch((error: Error) => {
+          if (!/: 50[03] /.test(error.message)) throw error;
+        }),
+      );
     }
   };
   await Promise.all(Array.from({ length: LANES }, write));
