@@ -23,17 +23,14 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Extension, Request, State};
-use axum::handler::Handler;
+use axum::extract::Request;
 use axum::response::Response;
 use backend::ClientCertificates;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use hyper::service::Service as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
@@ -46,9 +43,8 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use types::RequestId;
 
 use crate::config::ListenerConfig;
-use crate::grpc::GrpcService;
-use crate::http::{AppState, Caller, Limits, Messages, Remote};
-use crate::node_info::NodeInfo;
+use crate::grpc;
+use crate::http::{AppState, Caller, Limits, Messages};
 use crate::room::Room;
 
 use activity::Activity;
@@ -252,66 +248,45 @@ async fn refuse_http(mut stream: TcpStream) {
 struct Dispatcher {
     app: Arc<AppState>,
     origin: Origin,
-    /// gRPC and metrics.
-    router: axum::Router,
+    grpc: grpc::Servers,
     metrics_without_token: bool,
 }
 
-/// What all of the HTTP API's paths begin with, and no path of gRPC.
-const API: &str = "/v1/";
 const METRICS: &str = "/v1/sys/metrics";
 
 impl Dispatcher {
     fn new<H: Health>(app: AppState, health: HealthServer<H>, config: &ListenerConfig) -> Dispatcher {
-        let (kv, transit) = GrpcService::servers(app.clone());
-        let node_info: Arc<NodeInfo> = Arc::clone(&app.node_info);
         let app = Arc::new(app);
-        let limit = axum::middleware::from_fn_with_state(Arc::clone(&app), crate::grpc::limit);
-        let grpc = tonic::service::Routes::new(health).add_service(kv).add_service(transit).into_axum_router().layer(limit);
-        let mut router = grpc.fallback_service(handle_routed.with_state(Arc::clone(&app)));
-        if config.metrics_without_token {
-            let metrics = axum::routing::get(crate::node_info::serve_metrics).with_state(Arc::clone(&node_info));
-            router = router.route_service(METRICS, metrics);
-        }
-        let router = router.layer(axum::middleware::from_fn_with_state(node_info, crate::node_info::observe));
-        Dispatcher { app, origin: Origin::new(config), router, metrics_without_token: config.metrics_without_token }
+        let grpc = grpc::Servers::new(Arc::clone(&app), health);
+        Dispatcher { app, origin: Origin::new(config), grpc, metrics_without_token: config.metrics_without_token }
     }
 
-    /// Answers a request. What is certainly for the HTTP API, which is most, goes straight there.
+    /// Answers a request.
     async fn answer(&self, caller: Arc<Caller>, request: &mut Request) -> Response {
-        let caller = match self.origin.of_request(caller.remote, request.headers()) {
-            Ok(None) => caller,
-            Ok(Some(client)) => passed_on(&caller, client),
-            Err(failure) => {
-                let id = RequestId::generate();
-                let observed = self.app.node_info.observe(id, Some(caller.remote), request.method(), request.uri());
-                return observed.answered(crate::http::refuse(id, &failure));
-            }
+        let (app, id) = (&*self.app, RequestId::generate());
+        let (caller, refusal) = match self.origin.of_request(caller.remote, request.headers()) {
+            Ok(None) => (caller, None),
+            Ok(Some(client)) => (passed_on(&caller, client), None),
+            Err(failure) => (caller, Some(crate::http::refuse(id, &failure))),
         };
+        let observed = app.node_info.observe(id, Some(caller.remote), request.method(), request.uri());
         let path = request.uri().path();
-        if path.starts_with(API) && !(self.metrics_without_token && path == METRICS) {
-            let app = &*self.app;
-            let id = RequestId::generate();
-            let observed = app.node_info.observe(id, Some(caller.remote), request.method(), request.uri());
-            return observed.answered(crate::http::handle(app, id, &caller, request).await);
-        }
-        request.extensions_mut().insert(Remote(caller.remote));
-        request.extensions_mut().insert(caller);
-        match TowerToHyperService::new(self.router.clone()).call(std::mem::take(request)).await {
-            Ok(response) => response,
-            Err(never) => match never {},
-        }
+        let is_read = matches!(*request.method(), http::Method::GET | http::Method::HEAD);
+        observed.answered(if let Some(refusal) = refusal {
+            refusal
+        } else if self.metrics_without_token && is_read && path == METRICS {
+            crate::node_info::serve_metrics(&app.node_info, request)
+        } else if let Some(server) = self.grpc.find(path) {
+            server.answer(app, id, caller.remote, std::mem::take(request)).await
+        } else {
+            crate::http::handle(app, id, &caller, request).await
+        })
     }
 }
 
 /// Who sends a request that a proxy has passed on. Not whose certificate the proxy has: all its clients could log in as the proxy.
 fn passed_on(proxy: &Caller, client: SocketAddr) -> Arc<Caller> {
     Arc::new(Caller { remote: client, client_certificates: ClientCertificates::default(), ending: proxy.ending.clone() })
-}
-
-/// The HTTP API for what the router has no other place for.
-async fn handle_routed(State(app): State<Arc<AppState>>, Extension(caller): Extension<Arc<Caller>>, mut request: Request) -> Response {
-    crate::http::handle(&app, RequestId::generate(), &caller, &mut request).await
 }
 
 /// Serves one connection to its end.

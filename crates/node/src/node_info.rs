@@ -15,8 +15,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
-use axum::middleware::Next;
+use axum::extract::Request;
 use axum::response::Response;
 use backend::Outbound;
 use futures::StreamExt as _;
@@ -30,7 +29,6 @@ use service::{AuditSpools, DeclaredDevice};
 use types::{Clock, RequestId, Timestamp};
 
 use crate::config::{Config, StoragePlace};
-use crate::http::Remote;
 use crate::locations::Locations;
 use crate::outbound::{HttpOutbound, OperatorOutbound};
 use crate::peers::LeaderPeer;
@@ -261,13 +259,6 @@ impl NodeInfo {
     }
 }
 
-/// Stands around every request that the router takes, as [`NodeInfo::observe`].
-pub(crate) async fn observe(State(node_info): State<Arc<NodeInfo>>, request: Request, next: Next) -> Response {
-    let remote = request.extensions().get::<Remote>().map(|Remote(address)| *address);
-    let observed = node_info.observe(RequestId::generate(), remote, request.method(), request.uri());
-    observed.answered(next.run(request).await)
-}
-
 /// A request under way. It is listed until this is dropped.
 pub(crate) struct Observed<'a> {
     node_info: &'a NodeInfo,
@@ -287,7 +278,7 @@ impl Observed<'_> {
 }
 
 /// `GET /v1/sys/metrics` where the listener serves it without a token.
-pub(crate) async fn serve_metrics(State(node_info): State<Arc<NodeInfo>>, request: Request) -> Response {
+pub(crate) fn serve_metrics(node_info: &NodeInfo, request: &Request) -> Response {
     let parameters = request.uri().query().unwrap_or_default().split('&');
     let format = parameters.filter_map(|pair| pair.strip_prefix("format=")).next_back();
     let accept = request.headers().get(http::header::ACCEPT).and_then(|value| value.to_str().ok());

@@ -3,43 +3,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::extract::State;
-use axum::middleware::Next;
 use backend::{Answer, Error};
 use crypto::{SecretBytes, Zeroizing};
-use futures::TryStreamExt;
 use proto::kv;
-use proto::kv::kv_server::{Kv, KvServer};
-use proto::transit::transit_server::TransitServer;
+use proto::kv::kv_server::Kv;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
+use types::Path;
 use types::capability::Verb;
-use types::{Path, RequestId};
 
-use crate::http::{AGE_HEADER, AppState, Failure, Remote};
-use crate::room::{BodyError, FREE_BYTES, Framing, Gate};
+use crate::http::{AGE_HEADER, AppState, Failure};
 
+mod servers;
 mod transact;
 mod transit;
 
+use servers::Arrival;
+pub(crate) use servers::Servers;
+
 /// Serves `conclave.kv.v1.Kv` and `conclave.transit.v1.Transit`.
 #[derive(Clone)]
-pub(crate) struct GrpcService {
+struct GrpcService {
     app: Arc<AppState>,
 }
 
 impl GrpcService {
-    /// Both, ready to be added to the clients' listener.
-    pub(crate) fn servers(app: AppState) -> (KvServer<GrpcService>, TransitServer<GrpcService>) {
-        let limit = app.limits.body_bytes_max;
-        let service = GrpcService { app: Arc::new(app) };
-        let kv = KvServer::new(service.clone()).max_decoding_message_size(limit).max_encoding_message_size(limit);
-        (kv, TransitServer::new(service).max_decoding_message_size(limit).max_encoding_message_size(limit))
-    }
-
     /// Sends a call that has no use for an age.
     async fn ask<T>(
         &self,
@@ -62,7 +52,7 @@ impl GrpcService {
         body: Result<SecretBytes, Status>,
     ) -> Result<(Answer, Option<Duration>), Status> {
         let service = self.app.serving.service_of(&self.app.barrier).await.ok_or_else(|| Status::unavailable("sealed"))?;
-        let id = RequestId::generate();
+        let Arrival { id, remote } = Arrival::of(call);
         let headers = call.metadata().as_ref();
         let path = Zeroizing::new(parts.join("/"));
         let read = || -> Result<service::Request, Status> {
@@ -85,7 +75,7 @@ impl GrpcService {
                 body: backend::Body::new(body),
                 query,
                 token,
-                remote: remote(call),
+                remote: Some(remote),
                 // Nobody logs in by gRPC.
                 client_certificates: Default::default(),
                 headers: service::Headers::new(crate::http::ShownHeaders(headers.clone())),
@@ -98,7 +88,7 @@ impl GrpcService {
             Ok(request) => request,
             Err(status) => {
                 let operation = if verb == Verb::Write { "update" } else { verb.as_str() };
-                Box::pin(self.record_refused(&service, call, id, operation, &path, &status)).await?;
+                Box::pin(self.record_refused(&service, call, operation, &path, &status)).await?;
                 return Err(status);
             }
         };
@@ -122,28 +112,23 @@ impl GrpcService {
         &self,
         service: &service::Service,
         call: &Request<T>,
-        id: RequestId,
         operation: &str,
         path: &str,
         refused: &Status,
     ) -> Result<(), Status> {
-        let headers = call.metadata().as_ref();
+        let (Arrival { id, remote }, headers) = (Arrival::of(call), call.metadata().as_ref());
         let unreadable = service::UnreadableRequest {
             id,
             operation,
             namespace: crate::http::namespace(headers).unwrap_or_else(|_| Path::root()),
             path,
             tokens: crate::http::all_tokens(headers),
-            remote: remote(call),
+            remote: Some(remote),
             headers: service::Headers::new(crate::http::ShownHeaders(headers.clone())),
             error: refused.message().to_owned(),
         };
         service.record_unreadable(unreadable).await.map_err(|error| status(&error))
     }
-}
-
-fn remote<T>(call: &Request<T>) -> Option<std::net::SocketAddr> {
-    call.extensions().get::<Remote>().map(|Remote(remote)| *remote)
 }
 
 /// An answer that tells its age, if it has one.
@@ -153,27 +138,6 @@ fn aged<T>(message: T, age: Option<Duration>) -> Response<T> {
         response.metadata_mut().insert(AGE_HEADER, value);
     }
     response
-}
-
-/// Holds every gRPC call to the limits of all requests, before its message is read: its room in memory, and its time.
-pub(crate) async fn limit(State(app): State<Arc<AppState>>, call: axum::extract::Request, next: Next) -> axum::response::Response {
-    let (head, body) = call.into_parts();
-    let (bytes_max, gate): (usize, Gate) = match crate::http::token(&head.headers) {
-        Ok(Some(token)) => (app.limits.body_bytes_max, app.knows(&token)),
-        // Nothing will be done for this caller, so little is read from it.
-        Ok(None) => (FREE_BYTES, Box::pin(async { false })),
-        Err(failure) => return Status::invalid_argument(failure.to_string()).into_http(),
-    };
-    let (stream, _held) = app.limits.room.meter(body, bytes_max, Framing::Grpc, gate);
-    let body = Body::from_stream(stream.map_err(|error| match error {
-        BodyError::UnknownCaller => Status::permission_denied(error.to_string()),
-        BodyError::NoRoom | BodyError::TooLarge(_) => Status::resource_exhausted(error.to_string()),
-        BodyError::Lost => Status::cancelled(error.to_string()),
-    }));
-    match tokio::time::timeout(app.limits.duration_max, next.run(axum::extract::Request::from_parts(head, body))).await {
-        Ok(response) => response,
-        Err(_) => Status::deadline_exceeded("the request took too long; if it was a write, read before you try again").into_http(),
-    }
 }
 
 /// The gRPC form of an error. `unavailable` and `aborted` may be retried; `unknown` only after a read.

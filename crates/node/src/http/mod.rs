@@ -100,10 +100,6 @@ impl AppState {
     }
 }
 
-/// Where a request comes from.
-#[derive(Clone, Copy)]
-pub(crate) struct Remote(pub(crate) SocketAddr);
-
 /// A connection of a client: who asks over it, and when it ends.
 pub(crate) struct Caller {
     pub(crate) remote: SocketAddr,
