@@ -241,6 +241,7 @@ async fn start_and_serve(config: Config, signals: Signals) -> Result<(), RunErro
     };
     let feature_levels = feature_levels();
     let data_dir = Arc::new(recovery::open_folder(&config, &disk, folder, feature_levels)?);
+    let locked_at = tokio::time::Instant::now();
     let peering = peer_side.peering(&config, &data_dir, &clock)?;
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
     let journal = FileJournal::open(Arc::clone(&disk), &data_dir.journal(), data_dir.node(), data_dir.cluster(), Arc::clone(&clock))?;
@@ -255,6 +256,7 @@ async fn start_and_serve(config: Config, signals: Signals) -> Result<(), RunErro
             flushing: Flushing::Thread,
             table: state.table,
             disk: (Arc::clone(&disk), data_dir.path().to_owned()),
+            locked_at,
             snapshots: state.snapshots,
             transport: Arc::clone(&peer_side.transport),
             clock: Arc::clone(&clock),

@@ -95,6 +95,8 @@ pub struct Parts {
     pub table: Arc<dyn Table>,
     /// The disk and the folder that hold all of it. The free space is watched.
     pub disk: (Arc<dyn Disk>, PathBuf),
+    /// When this process had locked the folder. The process before it has answered no leader since then.
+    pub locked_at: Instant,
     /// Where snapshots are kept.
     pub snapshots: storage::SnapshotStore,
     /// The way to the peers.
@@ -140,7 +142,6 @@ impl Raft {
         let Parts { node_id, timing, compaction, flushing, transport, clock, table, .. } = parts;
         let (log, flusher) = parts.log;
         let tasks = Tasks::default();
-        let began = Instant::now();
         let has_voted = log.vote().is_some();
         drive(flusher, &log, flushing, &tasks).map_err(StartError::Flusher)?;
 
@@ -165,7 +166,7 @@ impl Raft {
         if has_voted {
             // Before it ended, this node may have answered a leader that counts on it for the time of a lease. Openraft forgets that,
             // and would vote at once: the old leader could then answer reads while a new one takes writes.
-            tokio::time::sleep_until(began + timing.lease).await;
+            tokio::time::sleep_until(parts.locked_at + timing.lease).await;
         }
         let network = Network::new(Arc::clone(&transport));
         let log_store = LogStore::new(log.clone(), Arc::clone(&proofs));

@@ -125,6 +125,7 @@ impl Node {
             flushing: Flushing::Task { latency: fate.sync_latency },
             table: Arc::clone(&table) as Arc<dyn Table>,
             disk: (Arc::clone(&disk), data_dir.path().to_owned()),
+            locked_at: tokio::time::Instant::now(),
             snapshots: SnapshotStore::open(disk, &data_dir.snapshots())?,
             transport: Arc::clone(&peers) as Arc<dyn raft::Transport>,
             clock: Arc::clone(&clock) as Arc<dyn types::Clock>,

@@ -171,6 +171,7 @@ fn parts(config: &Config, disk: Arc<dyn Disk>, state: State, unhurried: bool) ->
         flushing: Flushing::Task { latency: Duration::from_micros(100) },
         table: state.table,
         disk: (disk, FOLDER.into()),
+        locked_at: tokio::time::Instant::now(),
         snapshots: state.snapshots,
         transport: Arc::new(TestTransport),
         clock: Arc::new(SystemClock),

@@ -159,6 +159,7 @@ async fn start_on(
         flushing: Flushing::Thread,
         table: Arc::new(MemoryTable::new()),
         disk: (Arc::clone(&disk), "/data".into()),
+        locked_at: tokio::time::Instant::now(),
         snapshots: SnapshotStore::open(disk, Path::new("/data/snapshots")).unwrap(),
         transport: Arc::new(switchboard.clone()),
         clock: Arc::new(SystemClock),

@@ -98,6 +98,7 @@ async fn start(root: &Path) -> Raft {
         flushing: Flushing::Thread,
         table: Arc::new(table),
         disk: (Arc::clone(&disk), root.to_owned()),
+        locked_at: tokio::time::Instant::now(),
         snapshots: SnapshotStore::open(disk, &root.join("snapshots")).unwrap(),
         transport: Arc::new(Nobody),
         clock: Arc::new(SystemClock),
