@@ -105,10 +105,14 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
                 Some(_) => None,
                 None => {
                     let work = work(args, cluster, cell).await?;
-                    let measured = load::measure(work).await.with_context(|| format!("{}: {}", cluster.maker.name(), cell.title()))?;
+                    let (probed, duration) =
+                        (folder.to_owned(), if args.histogram { work.warm_up + work.duration } else { Duration::ZERO });
+                    let probe = load::on_a_thread("probe", move || machine::slowest_sync(&probed, duration));
+                    let (measured, slowest_sync) = tokio::try_join!(load::measure(work), probe)
+                        .with_context(|| format!("{}: {}", cluster.maker.name(), cell.title()))?;
                     if args.histogram {
                         let resident_bytes = machine::resident_bytes(&cluster.processes()) / NODES as u64;
-                        histograms += &report::histogram(cluster.maker, &measured.latencies, resident_bytes);
+                        histograms += &report::histogram(cluster.maker, &measured.latencies, slowest_sync, resident_bytes);
                     }
                     Some(Figures::from(measured))
                 }

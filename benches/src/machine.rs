@@ -108,6 +108,19 @@ fn append_sync(folder: &Path, probe: Duration) -> Result<Percentiles> {
     Ok(percentiles)
 }
 
+/// The longest time that a small append with fdatasync takes in `folder`, tried every 20 ms for `duration`. No write can be answered during such a wait.
+pub(crate) fn slowest_sync(folder: &Path, duration: Duration) -> Result<Duration> {
+    let mut file = tempfile::tempfile_in(folder).with_context(|| format!("create a file in {}", folder.display()))?;
+    let (end, mut slowest) = (Instant::now() + duration, Duration::ZERO);
+    while Instant::now() < end {
+        let began = Instant::now();
+        file.write_all(b"probe").and_then(|()| file.sync_data()).context("append to the probe")?;
+        slowest = slowest.max(began.elapsed());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    Ok(slowest)
+}
+
 fn overwrite_sync(folder: &Path, probe: Duration) -> Result<Percentiles> {
     let path = folder.join("probe");
     let mut file = OpenOptions::new().create_new(true).write(true).open(&path).with_context(|| format!("create {}", path.display()))?;
