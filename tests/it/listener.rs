@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tests::raw::{self, Answer};
-use tests::{Cluster, Node, eventually};
+use tests::{Cluster, Node, eventually, h2};
 
 const TOLD_MAX: Duration = Duration::from_secs(20);
 
@@ -187,6 +187,14 @@ async fn metrics_are_served_without_a_token_only_where_the_configuration_says_so
     assert!(unknown.status == 400 && unknown.error().contains("xml"), "{unknown:?}");
     let post = raw::request(cluster.nodes[0].api_port, "POST /v1/sys/metrics", &[], "");
     assert_eq!(post.status, 405, "{post:?}");
+    // Over HTTP/2 nothing else removes the body of an answer to HEAD.
+    let mut connection = h2::Connection::open(cluster.nodes[0].api_port, true).unwrap();
+    let head = h2::request("HEAD", "/v1/sys/metrics");
+    connection.send(&h2::frame(h2::kind::HEADERS, h2::flag::END_HEADERS | h2::flag::END_STREAM, 1, &head)).unwrap();
+    eventually("it answers", TOLD_MAX, async || connection.seen().frames.get(&h2::kind::HEADERS).copied().ok_or("not yet")).await;
+    connection.send(&h2::frame(h2::kind::GOAWAY, 0, 0, &[0; 8])).unwrap();
+    let seen = connection.await_end(TOLD_MAX);
+    assert_eq!((seen.count(h2::kind::HEADERS), seen.count(h2::kind::DATA)), (1, 0));
     cluster.assert_sound();
     drop(cluster);
 

@@ -271,16 +271,17 @@ impl Dispatcher {
         };
         let observed = app.node_info.observe(id, Some(caller.remote), request.method(), request.uri());
         let path = request.uri().path();
-        let is_read = matches!(*request.method(), http::Method::GET | http::Method::HEAD);
-        observed.answered(if let Some(refusal) = refusal {
+        let is_head = request.method() == http::Method::HEAD;
+        let response = if let Some(refusal) = refusal {
             refusal
-        } else if self.metrics_without_token && is_read && path == METRICS {
+        } else if self.metrics_without_token && path == METRICS {
             crate::node_info::serve_metrics(&app.node_info, request)
         } else if let Some(server) = self.grpc.find(path) {
             server.answer(app, id, caller.remote, std::mem::take(request)).await
         } else {
             crate::http::handle(app, id, &caller, request).await
-        })
+        };
+        observed.answered(if is_head { response.map(|_| Body::empty()) } else { response })
     }
 }
 

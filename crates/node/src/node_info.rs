@@ -16,7 +16,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use backend::Outbound;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -279,6 +279,9 @@ impl Observed<'_> {
 
 /// `GET /v1/sys/metrics` where the listener serves it without a token.
 pub(crate) fn serve_metrics(node_info: &NodeInfo, request: &Request) -> Response {
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        return (http::StatusCode::METHOD_NOT_ALLOWED, [(http::header::ALLOW, "GET,HEAD")]).into_response();
+    }
     let parameters = request.uri().query().unwrap_or_default().split('&');
     let format = parameters.filter_map(|pair| pair.strip_prefix("format=")).next_back();
     let accept = request.headers().get(http::header::ACCEPT).and_then(|value| value.to_str().ok());

@@ -110,7 +110,6 @@ pub(crate) struct Caller {
 /// Handles a request of the HTTP API. `id`: how its answer and its audit records name it. `request` may be empty afterwards; it is borrowed
 /// because each future on the way would otherwise hold two copies of it.
 pub(crate) async fn handle(app: &AppState, id: RequestId, caller: &Caller, request: &mut Request) -> Response {
-    let is_head = request.method() == http::Method::HEAD;
     let is_http1 = request.version() <= http::Version::HTTP_11;
     let namespace = request.headers().get(&NAMESPACE_HEADER).cloned();
     let is_page = is_page(request.uri().path());
@@ -146,7 +145,7 @@ pub(crate) async fn handle(app: &AppState, id: RequestId, caller: &Caller, reque
         // So that the client sends no further request on a connection that is about to close. (HTTP/2 has a frame for that.)
         response.headers_mut().insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
     }
-    if is_head { response.map(|_| Body::empty()) } else { response }
+    response
 }
 
 /// The answer to a request that is not even looked at.
