@@ -411,7 +411,10 @@ impl Detector {
         }
         let severity = if has_others && rule.severity() == Severity::Warning { Severity::Critical } else { rule.severity() };
         if let Some(known) = self.open.get_mut(&(subject.clone(), rule)) {
-            (known.last, known.happened, known.usual) = (now, happened, usual);
+            // Nodes repeat old reports to a new leader.
+            if now >= known.last {
+                (known.last, known.happened, known.usual) = (now, happened, usual);
+            }
             if severity <= known.severity {
                 return None;
             }
@@ -503,6 +506,17 @@ fn named(value: u64, measure: Measure, unit: Unit) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_old_report_does_not_make_an_alert_older() {
+        let mut detector = Detector::default();
+        for (now, text) in [(Timestamp(900_000), "read b"), (Timestamp(1_000), "read a")] {
+            let activity = Activity { events: [(Rule::DecoyUsed, text.to_owned())].into(), ..Activity::default() };
+            let subjects = [(Subject::new(SubjectKind::Identity, "thief"), activity)].into_iter().collect();
+            detector.take(&Report { subjects, lost: 0 }, now, |_, _| false, |_| None);
+        }
+        assert_eq!(detector.open().map(|alert| alert.last).collect::<Vec<_>>(), [Timestamp(900_000)]);
+    }
 
     #[test]
     fn nobody_can_hide_behind_the_alerts_of_others() {
