@@ -31,8 +31,9 @@ use crate::transport::Peer;
 
 /// A voter that lacks more entries than this is not asked to take over: the cluster would take no writes until it has them.
 const HEIR_LAG_MAX: u64 = 2_000;
-/// How long a voter may take to lead before another one is asked to: this time, or [`HAND_OVER_ELECTIONS`] election timeouts if that is longer.
+/// How long a voter may take to lead before another one is asked to.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+/// When all were asked, so many election timeouts are waited for one of them: where timers are slow, so is an election.
 const HAND_OVER_ELECTIONS: u32 = 3;
 /// Voters that are asked to take over, at most.
 const HEIRS_MAX: usize = 3;
@@ -355,16 +356,17 @@ impl MemberChanger {
             };
             return Err(Refusal::new(RefusalKind::NoHeir, text).into());
         }
-        let limit = HAND_OVER_MAX.max(Duration::from_millis(self.raft.config().election_timeout_max) * HAND_OVER_ELECTIONS);
         for heir in able.into_iter().take(HEIRS_MAX) {
             tracing::info!(to = %heir, "handing leadership over");
             self.lease.transfer_to(heir.clone()).await.map_err(|_| Halt::Stopped)?;
-            if tokio::time::timeout(limit, self.until_other_leads()).await.is_ok() {
+            if tokio::time::timeout(HAND_OVER_MAX, self.until_other_leads()).await.is_ok() {
                 return Ok(());
             }
             tracing::warn!(to = %heir, "did not take the leadership over in time");
         }
-        Err(Halt::Unfinished("nobody has taken the leadership over yet".into()))
+        let limit = Duration::from_millis(self.raft.config().election_timeout_max) * HAND_OVER_ELECTIONS;
+        let taken = tokio::time::timeout(limit, self.until_other_leads()).await;
+        taken.map_err(|_| Halt::Unfinished("nobody has taken the leadership over yet".into()))
     }
 
     async fn until_other_leads(&self) {
