@@ -112,7 +112,7 @@ async fn a_paused_leader_never_answers_from_the_past() {
     cluster.assert_sound();
 }
 
-/// Shorter than its lease, a pause costs no election: terms stay flat.
+/// Shorter than the election timeout, a pause costs no election: terms stay flat.
 #[tokio::test(flavor = "multi_thread")]
 async fn short_pauses_of_any_node_change_no_leader() {
     // Timers and pauses are four times as long as usual, so that the machine's own pauses add little.

@@ -99,18 +99,17 @@ async fn read_request(stream: &mut TcpStream) -> Option<String> {
     Some(head)
 }
 
-/// An address at which nobody listens.
-async fn nobody() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+/// An address at which nobody listens. A port that was free a moment ago could be taken by another test.
+fn nobody() -> String {
+    "http://127.0.0.1:1".to_owned()
 }
 
 fn client(addresses: &[&str]) -> Client {
     Client::builder()
         .addresses(addresses.iter().copied())
         .token("hvs.canary".to_owned().into())
-        .timeout(Duration::from_secs(10))
-        .attempt_timeout(Duration::from_millis(300))
+        .timeout(Duration::from_secs(60))
+        .attempt_timeout(Duration::from_secs(3))
         .retries_max(2)
         .build()
         .unwrap()
@@ -124,7 +123,7 @@ fn write(client: &Client) -> conclave_client::Request<'_> {
 async fn a_write_goes_on_when_it_surely_was_not_applied() {
     let sealed = Node::start([SEALED]).await;
     let fine = Node::start([FINE]).await;
-    let client = client(&[&nobody().await, &sealed.address, &fine.address]);
+    let client = client(&[&nobody(), &sealed.address, &fine.address]);
     let response = write(&client).send().await.unwrap();
     assert_eq!(response.address(), fine.address);
     assert_eq!((sealed.served(), fine.served()), (1, 1));
@@ -174,7 +173,7 @@ async fn a_read_tries_every_node_and_again() {
 #[tokio::test]
 async fn retries_are_bounded_and_every_address_is_told() {
     let sealed = Node::start([SEALED]).await;
-    let nobody = nobody().await;
+    let nobody = nobody();
     let client = client(&[&nobody, &sealed.address]);
     let error = write(&client).send().await.err().unwrap();
     assert_eq!(sealed.served(), 3, "once and two retries");

@@ -164,8 +164,9 @@ fn data() -> SecretData {
     serde_json::json!({"x": "1"}).as_object().unwrap().clone().into()
 }
 
-async fn nobody() -> String {
-    format!("https://{}", TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap())
+/// An address at which nobody listens. A port that was free a moment ago could be taken by another test.
+fn nobody() -> String {
+    "https://127.0.0.1:1".to_owned()
 }
 
 #[tokio::test]
@@ -173,7 +174,7 @@ async fn a_sealed_or_absent_node_is_passed_over() {
     let mut cluster = Cluster::new();
     let (sealed, first) = cluster.node(Mood::Sealed, "127.0.0.1").await;
     let (fine, second) = cluster.node(Mood::Fine, "127.0.0.1").await;
-    let client = cluster.client(&[&nobody().await, &first, &second]).build().unwrap();
+    let client = cluster.client(&[&nobody(), &first, &second]).build().unwrap();
     let kv = client.kv_grpc("secret");
     assert_eq!(kv.put("a", data(), None).await.unwrap().number, 3);
     assert_eq!((sealed.asked(), fine.asked()), (1, 1));

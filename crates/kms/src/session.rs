@@ -148,7 +148,7 @@ impl Session {
     }
 
     /// `None`: this token cannot be renewed, or does not have to be.
-    async fn time_to_renewal(&self) -> Option<Duration> {
+    pub(crate) async fn time_to_renewal(&self) -> Option<Duration> {
         let state = loop {
             match self.look_up().await {
                 Ok(state) => break state,

@@ -93,7 +93,7 @@ mod tests {
         SystemdNotify { socket: Some(connect(path).unwrap()), watchdog }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_supervisor_hears_what_it_was_told() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");

@@ -1,7 +1,6 @@
 //! The provider against a stand-in for a node, which "encrypts" by naming the version.
 
 use std::sync::Mutex;
-use std::time::Instant;
 
 use axum::Router;
 use axum::body::Bytes;
@@ -9,6 +8,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::*;
 use crate::limit;
@@ -116,9 +116,9 @@ async fn a_provider_that_cannot_decrypt_is_not_healthy() {
     assert!(status.healthz.contains("permission denied") && status.key_id.is_empty(), "{}", status.healthz);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_that_is_away_is_reported_before_kubernetes_gives_up() {
-    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let closed = "127.0.0.1:1".parse().unwrap();
     // This one accepts connections, and never answers.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for address in [closed, silent.local_addr().unwrap()] {
@@ -153,9 +153,18 @@ async fn a_token_is_renewed_and_taken_from_its_file_again() {
     };
     write("first\n");
     let provider = provider(&address, Some(file.clone()));
-    let renewed = tokio::time::timeout(Duration::from_millis(2500), provider.session.keep_renewed());
-    assert!(renewed.await.is_err(), "it never ends");
-    assert_eq!(node.lock().unwrap().renewals, 2, "at half of two seconds");
+    assert_eq!(provider.session.time_to_renewal().await, Some(Duration::from_secs(1)), "at half of two seconds");
+    let begin = Instant::now();
+    let twice = async {
+        while node.lock().unwrap().renewals < 2 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        () = provider.session.keep_renewed() => panic!("it never ends"),
+        waited = tokio::time::timeout(Duration::from_secs(30), twice) => waited.expect("it is renewed twice"),
+    }
+    assert!(begin.elapsed() >= Duration::from_secs(2), "and no sooner");
     node.lock().unwrap().token = "second";
     assert!(status_of(&provider).await.healthz.contains("permission denied"));
     write("second\n");

@@ -96,8 +96,8 @@ mod tests {
         let running = activity.begin();
         assert!(tokio::time::timeout(idle_max * 4, activity.idle()).await.is_err(), "a request runs");
         assert!(activity.is_busy() && activity.take_began() && !activity.take_began());
-        drop(running);
         let rests = Instant::now();
+        drop(running);
         tokio::time::timeout(idle_max * 100, activity.idle()).await.expect("no request runs");
         assert!(rests.elapsed() >= idle_max, "{:?}", rests.elapsed());
     }

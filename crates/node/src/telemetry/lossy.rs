@@ -135,6 +135,13 @@ mod tests {
         }
     }
 
+    /// Like `flush`, but without its time limit.
+    fn drain(writer: &Lossy) {
+        let (written, done) = sync_channel(1);
+        assert!(writer.lines.send(Message::Flush(written)).is_ok());
+        done.recv().unwrap();
+    }
+
     #[test]
     fn a_reader_that_does_not_read_stops_nobody_and_is_told_what_it_missed() {
         let sink = Sink::default();
@@ -150,7 +157,7 @@ mod tests {
         while !String::from_utf8_lossy(&sink.content()).contains(&format!("{lost} lines of the trace were lost")) {
             std::thread::sleep(Duration::from_millis(1));
         }
-        writer.flush();
+        drain(&writer);
         let text = String::from_utf8(sink.content().clone()).unwrap();
         assert_eq!(text.matches("line\n").count() as u64, LINES_MAX as u64 + 10 - lost);
     }
@@ -160,7 +167,7 @@ mod tests {
         let sink = Sink::default();
         let mut writer = Lossy::to(sink.clone());
         writer.write_all(&vec![b'x'; 10 * LINE_BYTES_MAX]).unwrap();
-        writer.flush();
+        drain(&writer);
         assert_eq!(sink.content().len(), LINE_BYTES_MAX + "…\n".len());
     }
 }

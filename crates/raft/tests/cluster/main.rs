@@ -156,7 +156,8 @@ async fn start_on(
         timing: Timing::default(),
         compaction: Compaction { interval: Duration::from_millis(50), entries: snapshot_interval, entries_kept: snapshot_interval / 4 },
         log: Log::open(Arc::clone(&disk), Path::new("/data/log"), LogOptions::default()).unwrap(),
-        flushing: Flushing::Thread,
+        // With the paused clock of these tests, a stall of the machine causes no election.
+        flushing: Flushing::Task { latency: Duration::from_millis(1) },
         table: Arc::new(MemoryTable::new()),
         disk: (Arc::clone(&disk), "/data".into()),
         locked_at: tokio::time::Instant::now(),
@@ -212,7 +213,7 @@ fn leader(nodes: &[Raft]) -> Option<usize> {
     nodes.iter().position(|node| node.status().role == Role::Leader)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_batch_through_any_node_is_seen_on_every_node_at_once() {
     let (_switchboard, nodes) = cluster(3, 10_000).await;
     for (round, writer) in nodes.iter().enumerate() {
@@ -224,7 +225,7 @@ async fn a_batch_through_any_node_is_seen_on_every_node_at_once() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn of_two_batches_that_expect_the_same_revision_one_is_applied() {
     let (_switchboard, nodes) = cluster(3, 10_000).await;
     let attempts = nodes.iter().map(|node| node.propose(put("once", "x", Some(Revision::ABSENT))));
@@ -233,7 +234,7 @@ async fn of_two_batches_that_expect_the_same_revision_one_is_applied() {
     assert!(results.iter().all(|result| matches!(result, Ok(_) | Err(ProposeError::Conflict { expectation: 0, .. }))), "{results:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn bytes_that_are_no_batch_reach_no_log() {
     let (_switchboard, nodes) = cluster(1, 10_000).await;
     nodes[0].propose(put("k", "v", None)).await.unwrap();
@@ -244,7 +245,7 @@ async fn bytes_that_are_no_batch_reach_no_log() {
     assert_eq!(nodes[0].status().committed, before);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_learner_catches_up_by_snapshot_then_votes_and_is_removed() {
     let (switchboard, mut nodes) = cluster(3, 50).await;
     for number in 0..200 {
@@ -299,11 +300,11 @@ async fn snapshot_after(handovers: u64) -> (Vec<Raft>, Vec<u8>, u64) {
 }
 
 /// Openraft ends at a snapshot that no leader can have made, and so would the node.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_no_leader_made_is_refused_and_of_several_the_last_counts() {
     use peer::snapshot_chunk::Part;
     let (nodes, own, own_term) = snapshot_after(0).await;
-    // Later than any term that the first cluster reaches: a busy machine has elections that nobody asked for.
+    // Later than any term that the first cluster reaches: votes may be split.
     let (others, foreign, foreign_term) = snapshot_after(own_term + 6).await;
     let foreign_end = others[0].status().applied;
     for number in 0..60 {
@@ -359,7 +360,7 @@ async fn change(node: &Raft, change: MemberChange) -> Result<MembersView, Change
     node.change_members(change, ChangeOptions::default()).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_leader_itself_is_demoted_replaced_and_removed_by_handing_over_first() {
     let (switchboard, mut nodes) = cluster(3, 10_000).await;
     nodes.push(start(&switchboard, 4, 10_000).await);
@@ -390,7 +391,7 @@ fn node_id(node: &Raft) -> &NodeId {
     node.node_id()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_would_break_the_cluster_is_refused() {
     let (switchboard, nodes) = cluster(3, 10_000).await;
     nodes[0].propose(put("k", "v", None)).await.unwrap();
@@ -418,7 +419,7 @@ async fn what_would_break_the_cluster_is_refused() {
     assert_eq!(value(&nodes[other], "k").await.as_deref(), Some("w"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_last_voter_stays() {
     let (switchboard, mut nodes) = cluster(1, 10_000).await;
     nodes.push(start(&switchboard, 2, 10_000).await);
@@ -433,7 +434,7 @@ async fn the_last_voter_stays() {
     nodes[1].propose(put("k", "w", None)).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn changes_asked_for_everywhere_at_once_are_all_made() {
     let (switchboard, mut nodes) = cluster(3, 10_000).await;
     for number in 4..=7 {
@@ -456,7 +457,7 @@ async fn changes_asked_for_everywhere_at_once_are_all_made() {
     assert_eq!(voters(&change(&nodes[6], MemberChange::Promote { id: id(7) }).await.unwrap()), voters(&view));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn leadership_goes_to_who_is_preferred() {
     let (_switchboard, nodes) = cluster(5, 10_000).await;
     nodes[0].propose(put("k", "v", None)).await.unwrap();
@@ -476,7 +477,7 @@ async fn leadership_goes_to_who_is_preferred() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn leadership_is_handed_over_when_asked() {
     let (_switchboard, nodes) = cluster(3, 10_000).await;
     nodes[0].propose(put("k", "v", None)).await.unwrap();
@@ -489,7 +490,7 @@ async fn leadership_is_handed_over_when_asked() {
     assert_eq!(value(&nodes[old], "k").await.as_deref(), Some("w"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn nobody_hands_leadership_over_to_a_node_that_is_about_to_stop() {
     let (_switchboard, nodes) = cluster(3, 10_000).await;
     nodes[0].propose(put("k", "v", None)).await.unwrap();
@@ -505,7 +506,7 @@ async fn nobody_hands_leadership_over_to_a_node_that_is_about_to_stop() {
     assert_eq!(kind(nodes[last].step_down(&Heirs::default()).await), RefusalKind::NoHeir);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_nobody_hears_answers_no_read_for_longer_than_its_lease() {
     let (switchboard, nodes) = cluster(3, 10_000).await;
     nodes[0].propose(put("k", "v", None)).await.unwrap();
@@ -525,7 +526,7 @@ async fn a_leader_that_nobody_hears_answers_no_read_for_longer_than_its_lease() 
 }
 
 /// Also in the moments in which the heir leads already, and this node has not heard of it.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_an_heir_has_taken_no_former_leader_lacks() {
     let (_switchboard, nodes) = cluster(3, 10_000).await;
     nodes[0].propose(put("k", "0", None)).await.unwrap();
@@ -541,7 +542,7 @@ async fn what_an_heir_has_taken_no_former_leader_lacks() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn two_survivors_of_three_go_on_without_the_leader() {
     let (switchboard, nodes) = cluster(3, 10_000).await;
     nodes[0].propose(put("k", "v", None)).await.unwrap();
@@ -555,7 +556,7 @@ async fn two_survivors_of_three_go_on_without_the_leader() {
     assert_eq!(value(&nodes[(dead + 2) % 3], "k").await.as_deref(), Some("w"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_is_not_there_is_called_now_and_then_not_without_pause() {
     let (switchboard, nodes) = cluster(3, 10_000).await;
     nodes[0].propose(put("k", "v", None)).await.unwrap();
@@ -581,7 +582,7 @@ async fn raise(node: &Raft, known: Revision, level: u32, software: &str) -> Resu
     node.propose(Batch { expectations: vec![expectation], writes: vec![write] }.encode().unwrap()).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_raised_level_opens_the_gate_on_every_node() {
     let (_switchboard, nodes) = cluster(3, 10_000).await;
     let gate = |node: &Raft| node.require_feature_level(FeatureLevel(2));
@@ -615,7 +616,7 @@ async fn a_raised_level_opens_the_gate_on_every_node() {
 }
 
 /// Whether by the log or by a snapshot: what the older release does not know it does not apply.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_older_release_stops_at_the_raise_with_both_releases_named() {
     for snapshot_interval in [10_000, 20] {
         let (switchboard, nodes) = cluster(3, snapshot_interval).await;
@@ -647,7 +648,7 @@ fn members(size: u64) -> BTreeMap<NodeId, Member> {
 
 /// Whether it asks the others what it may have lost, before it answers anybody, goes by that. On one thread: none of Raft's tasks runs between
 /// the start and the look.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_started_again_knows_its_members_at_once() {
     let (disk, switchboard): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), Switchboard::default());
     disk.create_dir_all(Path::new("/data")).unwrap();
@@ -670,7 +671,7 @@ async fn wipe(switchboard: &Switchboard, nodes: &mut [Raft], at: usize) {
     nodes[at] = again;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_lost_its_disk_is_fed_again_and_votes_once_it_has_caught_up() {
     let (switchboard, mut nodes) = cluster(3, 10_000).await;
     for number in 0..20 {
@@ -699,7 +700,7 @@ async fn a_node_that_lost_its_disk_is_fed_again_and_votes_once_it_has_caught_up(
     assert_eq!(value(&nodes[wiped], "key 19").await.as_deref(), Some("v"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_lost_its_disk_does_not_vote_while_another_voter_has_not_been_heard() {
     let (switchboard, mut nodes) = cluster(3, 10_000).await;
     nodes[0].propose(put("k", "v", None)).await.unwrap();
@@ -758,7 +759,7 @@ async fn with_a_newcomer_that_abstains() -> (Switchboard, Vec<Raft>, usize, usiz
     (switchboard, nodes, leads, dead)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_abstains_is_not_promoted() {
     let (_switchboard, nodes, leads, dead) = with_a_newcomer_that_abstains().await;
     let (dead_id, other) = (id(dead as u64 + 1), (leads + 2) % 3);
@@ -777,7 +778,7 @@ async fn a_node_that_abstains_is_not_promoted() {
     assert!(view.member(&id(4)).is_some_and(|facts| facts.info.voter) && nodes[3].takes_part(), "{view:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_dead_voter_is_replaced_by_a_node_that_waits_for_it() {
     let (_switchboard, nodes, leads, dead) = with_a_newcomer_that_abstains().await;
     let dead_id = id(dead as u64 + 1);

@@ -163,14 +163,12 @@ async fn ten_times_over_takes_two_and_a_half_times_the_room() {
         let total = disk_bytes(root.path());
         let ratio = total as f64 / live as f64;
         assert!(live > LIVE_BYTES as u64 * 4 / 5, "{live} live bytes");
-        if ratio <= 2.5 {
+        // The metrics say what the file system says, unless a file was removed between the two looks.
+        if ratio <= 2.5 && (log + table + snapshot).abs_diff(total) < total / 10 {
             println!(
                 "{live} live bytes take {total} ({ratio:.2}: log {log}, table {table}, snapshot {snapshot}) after {:?}; while writing {most}",
                 written.elapsed()
             );
-            // The metrics say what the file system says.
-            let told = log + table + snapshot;
-            assert!(told.abs_diff(total) < total / 10, "{told} told, {total} found");
             break;
         }
         assert!(written.elapsed() < PATIENCE, "{total} for {live} live bytes ({ratio:.2}: log {log}, table {table}, snapshot {snapshot})");
