@@ -207,13 +207,13 @@ async fn a_removed_node_is_refused_on_both_sides_and_rogues_get_nothing() {
     await_members(&cluster, 0, &[("n1", true)]).await;
     cluster.nodes[1].kill();
     cluster.restart(1).await;
-    cluster.nodes[0].await_trace("n2 is not a member of this cluster").await;
-    cluster.nodes[0].await_trace("no member of this id has this key").await;
+    cluster.nodes[0].await_trace_after(0, "n2 is not a member of this cluster", JOIN_MAX).await;
+    cluster.nodes[0].await_trace_after(0, "no member of this id has this key", JOIN_MAX).await;
     cluster.nodes[1].kill();
     fs::remove_dir_all(&cluster.nodes[1].data_dir).unwrap();
     give(&cluster.nodes[1], &used);
     cluster.restart(1).await;
-    cluster.nodes[0].await_trace("the join token has been used by node n2").await;
+    cluster.nodes[0].await_trace_after(0, "the join token has been used by node n2", JOIN_MAX).await;
     // A new one does.
     give(&cluster.nodes[1], &token(&cluster, "-non-voter"));
     await_members(&cluster, 0, &[("n1", true), ("n2", false)]).await;
@@ -295,7 +295,7 @@ async fn nodes_join_by_their_command_line_and_past_a_dead_address() {
         cluster.restart(at).await;
     }
     await_members(&cluster, 0, &[("n1", true), ("n2", true), ("n3", true)]).await;
-    cluster.nodes[2].await_trace("http://127.0.0.1:1").await;
+    cluster.nodes[2].await_trace_after(0, "http://127.0.0.1:1", JOIN_MAX).await;
     cluster.assert_sound();
 }
 

@@ -261,8 +261,8 @@ async fn sighup_changes_what_it_may_and_ends_no_connection() {
     )
     .unwrap();
     hang_up(node);
-    node.await_trace_after(from, "the configuration was read again").await;
-    node.await_trace_after(from, "listener has changed: that takes a restart").await;
+    node.await_trace_after(from, "the configuration was read again", TOLD_MAX).await;
+    node.await_trace_after(from, "listener has changed: that takes a restart", TOLD_MAX).await;
 
     let read = raw::request(node.api_port, "GET /v1/secret/data/a", &[&token], "");
     assert_eq!(read.status, 404, "{read:?}");
@@ -271,8 +271,8 @@ async fn sighup_changes_what_it_may_and_ends_no_connection() {
     let from = node.trace().len() as u64;
     fs::write(node.config_file(), config.replace("\"warn\"", "\"inof\"")).unwrap();
     hang_up(node);
-    node.await_trace_after(from, "so nothing is changed").await;
-    node.await_trace_after(from, "did you mean \"info\"?").await;
+    node.await_trace_after(from, "so nothing is changed", TOLD_MAX).await;
+    node.await_trace_after(from, "did you mean \"info\"?", TOLD_MAX).await;
 
     assert_eq!(ask(&mut kept, "/v1/sys/health").status, 200, "the connection went on");
     cluster.assert_sound();

@@ -42,8 +42,8 @@ async fn the_survivor_goes_on_alone_and_tells_the_lost_members_should_they_come_
     tokio::task::block_in_place(|| save.run().expect_code(0));
     let told = request(cluster.nodes[0].api_port, "GET /v1/sys/host-info", &[&format!("X-Vault-Token: {token}")], "");
     assert_eq!(told.status, 200, "{told:?}");
-    cluster.nodes[0].await_trace("there is no leader with a quorum").await;
-    cluster.nodes[0].await_trace("n2 cannot be reached").await;
+    cluster.nodes[0].await_trace_after(0, "there is no leader with a quorum", TOLD_MAX).await;
+    cluster.nodes[0].await_trace_after(0, "n2 cannot be reached", TOLD_MAX).await;
 
     cluster.nodes[0].stop();
     // Only root can change the owner of a folder; for other users this part is left out.
@@ -73,7 +73,7 @@ async fn the_survivor_goes_on_alone_and_tells_the_lost_members_should_they_come_
     }
     for at in [1, 2] {
         cluster.nodes[at].wait(TOLD_MAX);
-        cluster.nodes[at].await_trace("THE CLUSTER HAS GONE ON WITHOUT THIS NODE").await;
+        cluster.nodes[at].await_trace_after(0, "THE CLUSTER HAS GONE ON WITHOUT THIS NODE", TOLD_MAX).await;
         cluster.nodes[at].start();
         cluster.nodes[at].wait(TOLD_MAX);
         assert!(cluster.nodes[at].tail().contains("does not start any more"), "{}", cluster.nodes[at].tail());
@@ -119,9 +119,9 @@ async fn members_that_were_never_lost_go_on_whoever_says_that_they_were() {
     tokio::task::block_in_place(|| forced.run().expect_code(0));
     cluster.restart(2).await;
     cluster.unseal_at(&[2]).await;
-    cluster.nodes[2].await_trace("DOES NOT END").await;
+    cluster.nodes[2].await_trace_after(0, "DOES NOT END", TOLD_MAX).await;
     for at in [0, 1] {
-        cluster.nodes[at].await_trace("A MEMBER HAS GONE ON ALONE").await;
+        cluster.nodes[at].await_trace_after(0, "A MEMBER HAS GONE ON ALONE", TOLD_MAX).await;
         assert!(cluster.nodes[at].is_running());
         cluster.client_at(at).kv("secret").get("x").await.unwrap();
     }

@@ -254,13 +254,13 @@ impl Node {
 
     /// Waits until its trace has `words`. A thread of its own writes the trace, so a line may come after the answer that it is about.
     pub async fn await_trace(&self, words: &str) {
-        self.await_trace_after(0, words).await;
+        self.await_trace_after(0, words, TRACE_MAX).await;
     }
 
-    /// [`Node::await_trace`] for what follows the first `bytes`.
-    pub async fn await_trace_after(&self, bytes: u64, words: &str) {
+    /// [`Node::await_trace`] for what follows the first `bytes`, and for at most `limit`.
+    pub async fn await_trace_after(&self, bytes: u64, words: &str, limit: Duration) {
         let has_words = async || if self.trace_after(bytes).contains(words) { Ok(()) } else { Err(self.tail()) };
-        crate::eventually(&format!("the trace of {} says {words:?}", self.id), TRACE_MAX, has_words).await;
+        crate::eventually(&format!("the trace of {} says {words:?}", self.id), limit, has_words).await;
     }
 
     /// The last lines of its trace.
