@@ -328,7 +328,7 @@ async fn scheduled_snapshots_are_kept_pruned_and_tried() {
     // No more of them: the newest is damaged, and a drill says so.
     let config = json!({ "interval": "100h", "retain": 2, "path_prefix": folder, "file_prefix": "often", "storage_type": "local",
         "local_max_space": 100_000_000, "drill": false });
-    // With it goes its status, so that only the snapshot of the new schedule is waited for.
+    // Deleting the schedule also deletes its status, so the wait below sees only the new schedule's snapshot.
     client.request(Method::Delete, name).send().await.unwrap();
     client.request(Method::Post, name).body(&config).send().await.unwrap();
     let drill = || Command::new("operator snapshot drill often").to(&cluster.nodes[0].api_address(), &cluster.keys().root_token).run();

@@ -73,6 +73,7 @@ test('the token of a login ends with the session, also if no tab was open any mo
   const closed = await logIn(page);
   // A closed tab notices nothing.
   await page.evaluate(() => {
+    // Stop the page's timers, so that it does not begin to sign out just before it is closed.
     for (let timer = window.setTimeout(() => {}); timer > 0; timer--) clearInterval(timer);
     localStorage.setItem('active', '1');
     location.replace('about:blank');

@@ -318,7 +318,7 @@ pub(crate) struct Dev {
     /// Stop before init
     #[arg(long)]
     pub(crate) uninitialized: bool,
-    /// Of the nodes' configurations; `None`: their default.
+    /// Written into each node's configuration, if set. There is no flag for it: only the rehearsal sets it.
     #[arg(skip)]
     pub(crate) performance_multiplier: Option<u32>,
 }
