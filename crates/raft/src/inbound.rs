@@ -69,6 +69,7 @@ impl Inbound {
                 Ok(request) if !core.is_proven(&request) => None,
                 Ok(request) => {
                     core.cluster.hear_leader();
+                    core.participation.hear_leader();
                     Some(request)
                 }
                 Err(error) => {

@@ -15,6 +15,7 @@ use proto::peer;
 use proto::peer::rejoin_response::Past as PeerPast;
 use storage::Disk;
 use storage::datadir::{is_rejoining, joining};
+use tokio::time::Instant;
 use types::{NodeId, Term, Timestamp};
 
 use crate::cluster_view::{ClusterView, Role};
@@ -24,6 +25,7 @@ use crate::handle::OpenRaft;
 use crate::inbound::InboundError;
 use crate::log_throttle::LogThrottle;
 use crate::peer_progress::PeerProgress;
+use crate::start::Timing;
 use crate::transport::{Peer, Transport};
 
 /// How often a leader traces that it feeds the same member again: the member asks ten times a second.
@@ -118,6 +120,10 @@ pub(crate) struct Participation {
     transport: Arc<dyn Transport>,
     peer_progress: Arc<PeerProgress>,
     fed_traces: LogThrottle<NodeId>,
+    /// When this node last took a request of a leader.
+    leader_heard: Mutex<Option<Instant>>,
+    /// A leader that was not heard for so long may be gone.
+    leader_silence_max: Duration,
 }
 
 impl Participation {
@@ -127,6 +133,7 @@ impl Participation {
         cluster: ClusterView,
         transport: Arc<dyn Transport>,
         peer_progress: Arc<PeerProgress>,
+        timing: Timing,
     ) -> Participation {
         let fed_traces = LogThrottle::every(FED_TRACE_INTERVAL);
         Participation {
@@ -139,6 +146,8 @@ impl Participation {
             transport,
             peer_progress,
             fed_traces,
+            leader_heard: Mutex::new(None),
+            leader_silence_max: timing.election * 2,
         }
     }
 
@@ -187,6 +196,15 @@ impl Participation {
                 || request.prev_log_id.as_ref().map(LogId::index) <= self.cluster.last_index())
     }
 
+    /// This node has taken a request of a leader.
+    pub(crate) fn hear_leader(&self) {
+        *self.leader_heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    fn hears_leader(&self) -> bool {
+        self.leader_heard.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < self.leader_silence_max)
+    }
+
     fn past(&self) -> Past {
         match (self.part(), self.cluster.last_index()) {
             (Part::Rejoining { .. }, _) => Past::Rejoining,
@@ -229,6 +247,7 @@ impl Participation {
             seen_last: seen.last.map(|last| peer::Position { term: last.term.0, index: last.index.0 }),
             started_ms: self.started.0,
             leaving: self.is_leaving.load(Ordering::Relaxed),
+            leader: status.leader.filter(|_| self.hears_leader()).map(|id| id.to_string()).unwrap_or_default(),
         })
     }
 

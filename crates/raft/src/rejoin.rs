@@ -256,12 +256,14 @@ impl Raft {
         Verdict::Lives
     }
 
-    /// Whether another member has seen more of this node than it has. Waits for a majority: without one nobody could be elected either.
+    /// Whether another member has seen more of this node than it has. Waits for a majority: without one nobody could be elected either. Also waits
+    /// for a leader that the others hear: only that one knows which entries this node has acknowledged.
     async fn was_set_back(&self) -> Result<bool, BeginError> {
         let Core { participation, cluster, replica, termination, .. } = &*self.core;
         let started = participation.started();
         let deadline = Instant::now() + MAJORITY_WAIT_MAX;
-        let mut heard = BTreeSet::new();
+        // Who has answered, and the leader that it named last.
+        let mut heard = BTreeMap::new();
         while Instant::now() < deadline && !cluster.is_removed() {
             let others = cluster.other_voters(&BTreeMap::new());
             // Its own address first: a copy that was set back as well must end, and must not get the log in the original's name.
@@ -283,9 +285,11 @@ impl Raft {
                     tracing::error!(member = %id, ?seen, ?own, "this node's disk was set back: another member has seen a newer state of it");
                     return Ok(true);
                 }
-                heard.insert(id);
+                heard.insert(id, answer.leader);
             }
-            if 2 * (heard.len() + 1) > others.len() + 1 {
+            let is_leader = |id: &NodeId| heard.values().any(|leader| leader == id.as_str());
+            let is_leader_missing = others.iter().any(|peer| is_leader(&peer.id) && !heard.contains_key(&peer.id));
+            if 2 * (heard.len() + 1) > others.len() + 1 && !is_leader_missing {
                 break;
             }
             tokio::time::sleep(PAUSE).await;

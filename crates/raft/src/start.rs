@@ -186,6 +186,7 @@ impl Raft {
             cluster.clone(),
             Arc::clone(&transport),
             Arc::clone(&network.peer_progress),
+            timing,
         ));
         let changer = MemberChanger::new(cluster.clone(), raft.clone(), lease.clone(), Arc::clone(&participation), Arc::clone(&clock));
         let members = Members::new(cluster.clone(), Arc::clone(&transport), Arc::clone(&proofs), changer);

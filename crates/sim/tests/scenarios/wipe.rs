@@ -159,3 +159,43 @@ fn a_node_whose_disk_is_set_back_is_fed_again_before_it_votes() {
         cluster.stop().await.expect("nothing is left running");
     });
 }
+
+/// Only the leader knows which entries a follower has acknowledged, so the word of the other follower is not enough.
+#[test]
+fn a_node_that_starts_waits_for_a_leader_that_the_others_hear_and_for_no_other() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
+    runtime.block_on(async {
+        let mut cluster = Cluster::start(3, Honesty::Honest, Dice::new(34), Trace::new(Shown::Nothing)).await.expect("it starts");
+        cluster.initialize().await.expect("it can be initialised");
+        cluster.heal().await.expect("it serves");
+        let leader = cluster.leader().expect("a healed cluster has a leader");
+        let victim = (leader + 1) % 3;
+        cluster.crash(victim).await.expect("its tasks end");
+        let image = cluster.nodes[victim].disk.memory().fork();
+        cluster.heal().await.expect("it serves");
+        let mut acknowledged = Vec::new();
+        write(&mut cluster, &mut acknowledged, &mut 0).await;
+        assert_eq!(cluster.leader(), Some(leader));
+
+        cluster.crash(victim).await.expect("its tasks end");
+        cluster.nodes[victim].disk.set_back(&image);
+        cluster.network.cut(&cluster.nodes[victim].id, &cluster.nodes[leader].id);
+        cluster.restart(victim).await.expect("it starts");
+        sleep(Duration::from_secs(15)).await;
+        assert!(!cluster.nodes[victim].life().expect("it runs").raft.takes_part(), "it votes with what it has forgotten");
+        cluster.network.heal();
+        all_take_part(&cluster, 0).await;
+        cluster.heal().await.expect("it serves");
+        cluster.check_acknowledged(&acknowledged).await.expect("nothing acknowledged is lost");
+
+        let leader = cluster.leader().expect("a healed cluster has a leader");
+        let follower = (leader + 1) % 3;
+        cluster.crash(follower).await.expect("its tasks end");
+        cluster.crash(leader).await.expect("its tasks end");
+        cluster.restart(follower).await.expect("it starts");
+        sleep(Duration::from_secs(10)).await;
+        assert!(cluster.leader().is_some(), "it waits for a leader that is gone");
+        assert_eq!(cluster.witness.violation(), None);
+        cluster.stop().await.expect("nothing is left running");
+    });
+}
