@@ -30,6 +30,8 @@ pub(crate) enum Command {
     Scale(Scale),
     /// Where the nodes' processor time goes, as a flame graph
     Flame(Flame),
+    /// What holds up the syncs of a log on this machine: freeing a large file, or much memory
+    Stalls,
     /// Whether time tells a secret: shares, tokens, tags, logins
     Timing(Timing),
     /// How often alerts are wrong in a month of normal work, and how soon they notice attacks

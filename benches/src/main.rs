@@ -18,6 +18,7 @@ mod process;
 mod report;
 mod scale;
 mod servers;
+mod stalls;
 mod timing;
 mod wire;
 
@@ -88,6 +89,7 @@ async fn chosen(args: &Args, folder: &Path, processes: &mut Processes) -> Result
         Command::Fingerprints(args) => fingerprints::run(args),
         Command::Flame(flame) => flame::run(flame, folder, processes).await,
         Command::Scale(scale) => scale::run(scale, folder, processes).await,
+        Command::Stalls => stalls::run(folder).await,
         Command::Timing(timing) => timing::run(timing, folder, processes).await,
         Command::Detection(detection) => detection::run(detection),
         Command::Availability(availability) => availability::run(availability, folder, processes).await,

@@ -139,6 +139,11 @@ impl Node {
         self.home.join("data")
     }
 
+    /// Those of the named options that it is started with, each followed by its value.
+    pub(crate) fn options(&self, names: &[&str]) -> Vec<String> {
+        self.arguments.windows(2).filter(|pair| names.contains(&pair[0].as_str())).flatten().cloned().collect()
+    }
+
     /// What its data takes of the disk.
     pub(crate) fn disk_bytes(&self) -> u64 {
         used(&self.data())

@@ -96,7 +96,7 @@ pub(super) fn rows(servers: &[Server], outcomes: &[Outcomes]) -> Vec<Row> {
         Row { what: "snapshot: size", cells: snapshot(|it| (format!("{:.1} MiB", it.bytes as f64 / MEBIBYTE), it.bytes as f64)) },
         Row { what: "snapshot: save", cells: outcomes.iter().map(|of| of.snapshot.as_ref().map(|it| time(it.save_seconds))).collect() },
         Row {
-            what: "snapshot: restore (etcd: one stopped node)",
+            what: "snapshot: restore until the cluster serves",
             cells: outcomes.iter().map(|of| of.snapshot.as_ref().map(|it| time(it.restore_seconds))).collect(),
         },
         Row {
@@ -139,6 +139,9 @@ pub(super) fn told(servers: &[Server], outcomes: &[Outcomes], secrets: u32) -> S
     for (server, outcomes) in servers.iter().zip(outcomes) {
         for failure in &outcomes.failures {
             writeln!(text, "{}: {failure}", server.maker.name()).expect(WRITES);
+        }
+        if let Some(seconds) = outcomes.snapshot.as_ref().and_then(|snapshot| snapshot.one_folder_seconds) {
+            writeln!(text, "etcdctl alone restores the folder of one stopped node in {} ms", milliseconds(seconds)).expect(WRITES);
         }
         if server.maker == Maker::Etcd && outcomes.restart.is_some() {
             writeln!(text, "etcd keeps its data in clear: nobody enters a share").expect(WRITES);
