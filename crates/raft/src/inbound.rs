@@ -136,7 +136,9 @@ impl Inbound {
             };
             match next {
                 Ok(None) => break,
-                Ok(Some(Ok(peer::SnapshotChunk { part: Some(Part::Data(bytes)) }))) => incoming.write(&bytes).map_err(refuse)?,
+                Ok(Some(Ok(peer::SnapshotChunk { part: Some(Part::Data(bytes)) }))) => {
+                    incoming = blocking(move || incoming.write(&bytes).map(|()| incoming)).await.map_err(refuse)?;
+                }
                 Ok(Some(Ok(_))) => return Err(CodecError::Missing("snapshot data").into()),
                 Ok(Some(Err(error))) => return Err(InboundError::Snapshot(error.to_string().into())),
                 Err(_) => return Err(InboundError::Snapshot("it stopped arriving".into())),

@@ -21,6 +21,7 @@ use crate::addresses::Addresses;
 use crate::codec::{self, CodecError};
 use crate::config::{Member, TypeConfig, Vote};
 use crate::leaderless::PeerErrors;
+use crate::machine::blocking;
 use crate::peer_progress::PeerProgress;
 use crate::quorum_acks::{QuorumAcks, Unanswered};
 use crate::removal_detector::RemovalDetector;
@@ -245,8 +246,9 @@ impl NetSnapshot<TypeConfig> for Connection {
         let header = peer::SnapshotHeader { vote: Some(codec::vote_to_peer(&vote)), size_bytes: snapshot.snapshot.size_bytes() };
         let file = Arc::new(snapshot.snapshot);
         let data = futures::stream::unfold((file, 0u64), |(file, offset)| async move {
+            let read = Arc::clone(&file);
             // A short read ends the stream; the receiver finds the file incomplete and refuses it.
-            let bytes = file.read_at(offset, SNAPSHOT_CHUNK_BYTES).ok().filter(|bytes| !bytes.is_empty())?;
+            let bytes = blocking(move || read.read_at(offset, SNAPSHOT_CHUNK_BYTES)).await.ok().filter(|bytes| !bytes.is_empty())?;
             let next = offset + bytes.len() as u64;
             Some((peer::SnapshotChunk { part: Some(Part::Data(bytes)) }, (file, next)))
         });

@@ -136,6 +136,9 @@ pub enum CreateError {
 pub struct SnapshotStore {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// Held while the kept snapshot is replaced, which waits for the disk.
+    keeping: Mutex<()>,
+    /// Never held while the disk is written to: Raft's thread takes it.
     inner: Mutex<Inner>,
 }
 
@@ -178,7 +181,7 @@ impl SnapshotStore {
         if !found.is_empty() {
             disk.sync_dir(dir).map_err(io)?;
         }
-        Ok(SnapshotStore { disk, dir: dir.to_owned(), inner: Mutex::new(Inner { current, temporary_next: 0 }) })
+        Ok(SnapshotStore { disk, dir: dir.to_owned(), keeping: Mutex::new(()), inner: Mutex::new(Inner { current, temporary_next: 0 }) })
     }
 
     /// The kept snapshot.
@@ -202,7 +205,9 @@ impl SnapshotStore {
     /// The view's cells are added up on the way: a table whose totals are wrong makes no snapshot.
     pub fn create(&self, view: &dyn TableView) -> Result<SnapshotInfo, CreateError> {
         let applied = view.applied()?;
-        let mut writer = Writer::new(self.temporary()?);
+        let mut temporary = self.temporary()?;
+        temporary.is_read_soon = false;
+        let mut writer = Writer::new(temporary);
         writer.header(&applied)?;
         let mut found = Applied { position: applied.position, membership: applied.membership.clone(), ..Applied::default() };
         let mut failed = None;
@@ -234,8 +239,9 @@ impl SnapshotStore {
 
     /// Opens the kept snapshot and verifies all of it.
     pub fn reader(&self) -> Result<Option<SnapshotReader>, SnapshotError> {
-        let Some(current) = self.lock().current.clone() else { return Ok(None) };
-        SnapshotReader::open(&*self.disk, &current.path).map(Some)
+        let Some(SnapshotSource { file, path, .. }) = self.source()? else { return Ok(None) };
+        let info = verify(&file, &path)?;
+        Ok(Some(SnapshotReader { file, path, info, temporary: None }))
     }
 
     /// Reads the kept snapshot once more and verifies all of it; whether there is one.
@@ -243,14 +249,9 @@ impl SnapshotStore {
     /// # Errors
     /// [`VerifyError::Damaged`] with file and offset.
     pub fn verify(&self, pace: &IoThrottle) -> Result<bool, VerifyError> {
-        let Some(current) = self.lock().current.clone() else { return Ok(false) };
-        let file = match open_file(&*self.disk, &current.path) {
-            // Another has taken its place since.
-            Err(_) if self.current_path().is_none_or(|path| path != current.path) => return Ok(false),
-            file => file?,
-        };
+        let Some(SnapshotSource { file, path, info }) = self.source()? else { return Ok(false) };
         file.forget_cached();
-        let mut scan = Scan::start(file, &current.path)?;
+        let mut scan = Scan::start(file, &path)?;
         loop {
             let offset = scan.offset;
             let record = scan.next()?;
@@ -259,7 +260,7 @@ impl SnapshotStore {
                 break;
             }
         }
-        match scan.applied == current.info.applied {
+        match scan.applied == info.applied {
             true => Ok(true),
             false => Err(scan.corrupt("it is another snapshot than the one that was kept").into()),
         }
@@ -280,7 +281,9 @@ impl SnapshotStore {
 
     /// The kept snapshot's bytes, to be sent. It stays readable when a newer one takes its place.
     pub fn source(&self) -> Result<Option<SnapshotSource>, SnapshotError> {
-        let Some(Current { info, path }) = self.lock().current.clone() else { return Ok(None) };
+        // Opened under the lock, so that it is not replaced and removed in between.
+        let inner = self.lock();
+        let Some(Current { info, path }) = inner.current.clone() else { return Ok(None) };
         Ok(Some(SnapshotSource { file: open_file(&*self.disk, &path)?, path, info }))
     }
 
@@ -298,11 +301,11 @@ impl SnapshotStore {
     }
 
     fn keep_file(&self, temporary: &Temporary, info: SnapshotInfo) -> Result<(), SnapshotError> {
-        let mut inner = self.lock();
+        let _keeping = self.keeping.lock().expect(LOCK);
         if !temporary.armed.load(std::sync::atomic::Ordering::Acquire) {
             return Ok(());
         }
-        let (position, kept) = (info.applied.position, inner.current.as_ref().and_then(|current| current.info.applied.position));
+        let (position, kept) = (info.applied.position, self.current().and_then(|info| info.applied.position));
         if position < kept {
             return Err(SnapshotError::Stale { position, kept });
         }
@@ -312,10 +315,9 @@ impl SnapshotStore {
         self.disk.rename(&temporary.path, &path).map_err(io)?;
         temporary.armed.store(false, std::sync::atomic::Ordering::Release);
         self.disk.sync_dir(&self.dir).map_err(io)?;
-        if let Some(old) = inner.current.replace(Current { info, path: path.clone() })
-            && old.path != path
-        {
-            self.disk.remove(&old.path).map_err(io)?;
+        let old = self.lock().current.replace(Current { info, path: path.clone() });
+        if let Some(old) = old.filter(|old| old.path != path) {
+            self.disk.discard(&old.path).map_err(io)?;
             self.disk.sync_dir(&self.dir).map_err(io)?;
         }
         Ok(())
@@ -329,7 +331,7 @@ impl SnapshotStore {
         };
         let path = self.dir.join(format!("incoming-{number}{TEMPORARY_SUFFIX}"));
         let file = self.disk.open(&path, OpenMode::Create).map_err(|source| SnapshotError::Io { file: path.clone(), source })?;
-        Ok(Temporary { disk: Arc::clone(&self.disk), file, path, written: 0, armed: true.into() })
+        Ok(Temporary { disk: Arc::clone(&self.disk), file, path, written: 0, is_read_soon: true, armed: true.into() })
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
@@ -363,6 +365,8 @@ struct Temporary {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     written: u64,
+    /// If not, it is kept out of the system's cache, where it would take the place of the table.
+    is_read_soon: bool,
     armed: std::sync::atomic::AtomicBool,
 }
 
@@ -388,6 +392,9 @@ impl Sink for Temporary {
         self.written += bytes.len() as u64;
         if self.written / UNSYNCED_BYTES_MAX > pieces {
             self.file.sync_data().map_err(|source| self.io(source))?;
+            if !self.is_read_soon {
+                self.file.forget_cached();
+            }
         }
         Ok(())
     }
@@ -443,7 +450,7 @@ impl Drop for Temporary {
     fn drop(&mut self) {
         if *self.armed.get_mut() {
             // Else the next open removes it.
-            _ = self.disk.remove(&self.path);
+            _ = self.disk.discard(&self.path);
         }
     }
 }

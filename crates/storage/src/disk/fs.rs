@@ -8,11 +8,15 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, Per
 use std::path::Path;
 use std::sync::Arc;
 
+use super::reclaim::{InUse, Reclaimer, Removed, STEP_BYTES};
 use super::{Disk, DiskFile, DiskLock, OpenMode, parent};
 
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
 const NO_FOLLOW: i32 = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
+
+/// One for the process, because a file must stay whole while any part of it has the file open.
+static RECLAIMER: Reclaimer = Reclaimer::new();
 
 /// The operating system's files.
 #[derive(Debug, Clone, Copy, Default)]
@@ -49,11 +53,11 @@ impl Disk for FsDisk {
             OpenMode::Write => _ = options.write(true),
             OpenMode::Create => _ = options.write(true).create_new(true),
         }
-        let file = options.open(path)?;
+        let (file, _in_use) = RECLAIMER.open(path, || options.open(path))?;
         if mode == OpenMode::Create {
             file.set_permissions(Permissions::from_mode(FILE_MODE))?;
         }
-        Ok(Arc::new(FsFile(file)))
+        Ok(Arc::new(FsFile { file, _in_use }))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -87,6 +91,19 @@ impl Disk for FsDisk {
         std::fs::remove_file(path)
     }
 
+    fn discard(&self, path: &Path) -> io::Result<()> {
+        // While this handle is open, removing the name frees nothing.
+        let file = OpenOptions::new().write(true).custom_flags(NO_FOLLOW).open(path);
+        self.remove(path)?;
+        if let Ok(file) = file
+            && file.metadata().is_ok_and(|metadata| metadata.len() > STEP_BYTES)
+            && let Ok(removed) = Removed::new(file, path)
+        {
+            RECLAIMER.free(removed);
+        }
+        Ok(())
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         File::open(dir)?.sync_all()
     }
@@ -108,12 +125,15 @@ impl Disk for FsDisk {
     }
 }
 
-struct FsFile(File);
+struct FsFile {
+    file: File,
+    _in_use: InUse,
+}
 
 impl DiskFile for FsFile {
     fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<usize> {
         loop {
-            match self.0.read_at(out, offset) {
+            match self.file.read_at(out, offset) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 other => return other,
             }
@@ -121,37 +141,38 @@ impl DiskFile for FsFile {
     }
 
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(data, offset)
+        self.file.write_all_at(data, offset)
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn allocated_bytes(&self) -> io::Result<u64> {
         // Blocks of 512 bytes, whatever the file system's own are (stat(2)).
-        Ok(self.0.metadata()?.blocks().saturating_mul(512))
+        Ok(self.file.metadata()?.blocks().saturating_mul(512))
     }
 
     fn forget_cached(&self) {
         // Of pages that were written and not synced it is no promise, and nothing is lost: those stay.
-        if let Err(error) = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed) {
+        if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
             tracing::debug!(%error, "have a file read from the disk");
         }
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.set_len(length)
+        self.file.set_len(length)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::reclaim::FREE_BYTES_MIN;
 
     #[test]
     fn files_and_folders_are_for_the_owner_only() {
@@ -179,6 +200,26 @@ mod tests {
         std::os::unix::fs::symlink(root.path(), root.path().join("dirlink")).unwrap();
         assert!(FsDisk.create_dir_all(&root.path().join("dirlink")).is_err());
         assert!(FsDisk.try_lock(&link).is_err());
+    }
+
+    #[test]
+    fn a_discarded_file_has_no_name_and_stays_readable() {
+        let root = tempfile::tempdir().unwrap();
+        let (read, unread) = (root.path().join("read"), root.path().join("unread"));
+        for path in [&read, &unread] {
+            FsDisk.open(path, OpenMode::Create).unwrap().write_at(b"end", 3 * STEP_BYTES).unwrap();
+        }
+        let (reader, unknown) = (FsDisk.open(&read, OpenMode::Read).unwrap(), File::open(&unread).unwrap());
+        [&read, &unread].into_iter().for_each(|path| FsDisk.discard(path).unwrap());
+        assert!(FsDisk.list(root.path()).unwrap().is_empty());
+        // Once the second file is shortened, the first one has had its turn. On a full disk neither is shortened.
+        while unknown.metadata().unwrap().len() > STEP_BYTES && FsDisk.free_bytes(root.path()).unwrap() > 2 * FREE_BYTES_MIN {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
+        let mut end = [0; 3];
+        reader.read_exact_at(&mut end, 3 * STEP_BYTES).unwrap();
+        assert_eq!(&end, b"end");
+        assert_eq!(FsDisk.discard(&read).unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 
     #[test]

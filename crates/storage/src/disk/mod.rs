@@ -9,6 +9,7 @@ mod fs;
 mod memory;
 mod mirrored_file;
 mod ram;
+mod reclaim;
 
 use std::any::Any;
 use std::io;
@@ -47,6 +48,12 @@ pub trait Disk: Send + Sync + 'static {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Removes a file that may be large, and may free its space later, so that the syncs of other files do not wait for that.
+    ///
+    /// Handles of this process stay usable. Another process that has the file open may find it cut short, so this is not for files that are made for others.
+    fn discard(&self, path: &Path) -> io::Result<()> {
+        self.remove(path)
+    }
     /// Makes all creates, renames and removes in a folder durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Bytes that may still be written below `dir`, as far as the system tells.

@@ -167,7 +167,7 @@ impl Flusher {
             let segment = inner.segments.remove(&number);
             self.writer.publish(&mut inner);
             let is_waited_for = !inner.queue.is_empty();
-            // Closing a removed file frees its blocks, which must not happen under the lock.
+            // Closing a removed file may free its blocks, which must not happen under the lock.
             drop((inner, segment));
             if is_waited_for {
                 break;
@@ -387,7 +387,7 @@ impl Writer {
         }
         let SegmentState { number, segment, .. } = self.segments.pop_front().expect("there are two");
         // One by one, so that a crash leaves no gap between those that are left.
-        let removed = self.disk.remove(&segment.path).and_then(|()| self.disk.sync_dir(&self.dir));
+        let removed = self.disk.discard(&segment.path).and_then(|()| self.disk.sync_dir(&self.dir));
         removed.map_err(|source| WriteError { file: segment.path.clone(), source })?;
         Ok(Some(number))
     }

@@ -244,3 +244,52 @@ fn a_full_disk_leaves_the_kept_one() {
     disk.set_capacity(None);
     store.create(&*view).unwrap();
 }
+
+/// Raft's thread asks for the kept snapshot. While it waits for the disk, it sends no heartbeat and commits nothing.
+#[test]
+fn nobody_waits_for_the_disk_to_learn_which_snapshot_is_kept() {
+    /// Before each change of a folder, checks that the store can be asked.
+    struct Asking(MemoryDisk, std::sync::OnceLock<std::sync::Weak<SnapshotStore>>);
+    impl Asking {
+        fn ask(&self) -> &MemoryDisk {
+            assert!(self.1.get().is_none_or(|store| store.upgrade().unwrap().inner.try_lock().is_ok()));
+            &self.0
+        }
+    }
+    impl Disk for Asking {
+        fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+            self.0.create_dir_all(dir)
+        }
+        fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+            self.0.open(path, mode)
+        }
+        fn exists(&self, path: &Path) -> io::Result<bool> {
+            self.0.exists(path)
+        }
+        fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+            self.0.list(dir)
+        }
+        fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+            self.ask().rename(from, to)
+        }
+        fn remove(&self, path: &Path) -> io::Result<()> {
+            self.ask().remove(path)
+        }
+        fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+            self.ask().sync_dir(dir)
+        }
+        fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
+            self.0.free_bytes(dir)
+        }
+        fn try_lock(&self, path: &Path) -> io::Result<Option<crate::disk::DiskLock>> {
+            self.0.try_lock(path)
+        }
+    }
+    let disk = Arc::new(Asking(MemoryDisk::new(), std::sync::OnceLock::new()));
+    let store = Arc::new(SnapshotStore::open(Arc::clone(&disk) as Arc<dyn Disk>, dir()).unwrap());
+    disk.1.set(Arc::downgrade(&store)).unwrap();
+    for calls in [5, 10] {
+        store.create(&*table(1, calls).view().unwrap()).unwrap();
+    }
+    assert_eq!(disk.0.paths(), [store.current_path().unwrap()]);
+}

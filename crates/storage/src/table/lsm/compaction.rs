@@ -24,7 +24,6 @@ impl LsmTable {
         let Ok(_compacting) = self.compacting.try_lock() else { return Ok(false) };
         let (inputs, are_oldest) = {
             let mut files = self.files();
-            files.close_retired();
             let Flushed { applied, runs } = &files.flushed;
             let Some(count) = policy::choose(&files.flushed.manifest().runs, applied.bytes, options) else { return Ok(false) };
             let chosen = (runs[..count].to_vec(), count == runs.len());
@@ -35,13 +34,7 @@ impl LsmTable {
         let mut files = self.files();
         files.merging = None;
         let Some(output) = merged? else { return Ok(false) };
-        let is_installed = self.install_merged(&mut files, &inputs, output)?;
-        // Closing a large file that was removed takes long, so it happens here and without the lock.
-        let retired = std::mem::take(&mut files.retired);
-        drop((files, inputs));
-        let in_use: Vec<_> = retired.into_iter().filter(|run| Arc::strong_count(run) > 1).collect();
-        self.files().retired.extend(in_use);
-        Ok(is_installed)
+        Ok(self.install_merged(&mut files, &inputs, output)?)
     }
 
     /// Merges the newest runs if [`crate::Table::compact`] does not keep up: it is busy with a long merge, or nobody calls it.

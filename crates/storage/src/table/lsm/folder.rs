@@ -100,7 +100,7 @@ impl TableFolder {
 
     /// Removes the file of a run that the manifest does not name.
     pub(super) fn remove(&self, run: &Run) {
-        if let Err(error) = self.disk.remove(&run.path) {
+        if let Err(error) = self.disk.discard(&run.path) {
             tracing::warn!(%error, file = %run.path.display(), "cannot remove a run that is no longer needed: the next start does");
         }
     }

@@ -140,14 +140,6 @@ struct Files {
     flushed: Flushed,
     /// The number of the newest run that a merge is reading.
     merging: Option<u64>,
-    /// Removed runs that views may still read. They are kept here so that no request has to wait while the last handle of a large file is closed.
-    retired: Vec<Arc<Run>>,
-}
-
-impl Files {
-    fn close_retired(&mut self) {
-        self.retired.retain(|run| Arc::strong_count(run) > 1);
-    }
 }
 
 /// What readers see.
@@ -171,7 +163,7 @@ impl LsmTable {
         Ok(LsmTable {
             folder,
             compacting: Mutex::new(()),
-            files: Mutex::new(Files { flushed, merging: None, retired: Vec::new() }),
+            files: Mutex::new(Files { flushed, merging: None }),
             applying: Mutex::default(),
             published: Mutex::new(Published { view: Arc::new(view), durable, is_unusable: false }),
         })
@@ -222,7 +214,6 @@ impl LsmTable {
         let old = std::mem::replace(&mut files.flushed, next);
         for run in old.runs.iter().filter(|run| !files.flushed.runs.iter().any(|kept| Arc::ptr_eq(kept, run))) {
             self.folder.remove(run);
-            files.retired.push(Arc::clone(run));
         }
         Ok(())
     }
@@ -329,7 +320,6 @@ impl Table for LsmTable {
 
     fn flush(&self) -> Result<Option<Position>, FlushError> {
         let mut files = self.files();
-        files.close_retired();
         let (memtable, applied) = {
             let _applying = self.applying.lock().expect(LOCK);
             let view = self.current()?;

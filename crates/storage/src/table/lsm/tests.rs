@@ -353,9 +353,6 @@ fn merges_free_the_space_of_overwritten_and_deleted_cells() {
     assert!(table.compact(BUSY).unwrap());
     assert_eq!((table.disk_bytes(), disk.list(folder()).unwrap()), (0, vec!["manifest".to_owned()]));
     assert_eq!(cells(&*before), want, "a view outlives its files");
-    drop(before);
-    table.flush().unwrap();
-    assert!(table.files().retired.is_empty());
 }
 
 #[test]

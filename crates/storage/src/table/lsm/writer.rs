@@ -139,7 +139,7 @@ impl Drop for RunWriter {
     fn drop(&mut self) {
         if !self.is_finished {
             // If this fails, the next open removes the file.
-            _ = self.disk.remove(&self.path);
+            _ = self.disk.discard(&self.path);
         }
     }
 }
