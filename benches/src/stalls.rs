@@ -12,8 +12,8 @@ const MIB: usize = 1 << 20;
 /// About a snapshot of 100 000 secrets.
 const FILE_MIB: usize = 200;
 const MEMORY_MIB: usize = 2048;
-/// How long the probe runs after an action begins.
-const PROBE_DURATION: Duration = Duration::from_secs(1);
+/// How long the probe runs: several times as long as freeing the file in steps takes.
+const PROBE_DURATION: Duration = Duration::from_secs(3);
 /// A virtual machine may return freed memory to its host some seconds later.
 const MEMORY_PROBE_DURATION: Duration = Duration::from_secs(10);
 const TRIALS: usize = 5;

@@ -28,7 +28,7 @@ use crate::peer_progress::Memory;
 const PAUSE: Duration = Duration::from_millis(100);
 /// After so long without getting further, the leader is asked again to append something.
 const NUDGE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a node with state waits for a majority before it goes on with what it has: all whom it knows may have been replaced meanwhile.
+/// How long a node with state waits for a majority and the leader before it goes on with what it has: all whom it knows may have been replaced meanwhile.
 const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How often the traces say what is waited for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -262,12 +262,12 @@ impl Raft {
         let Core { participation, cluster, replica, termination, .. } = &*self.core;
         let started = participation.started();
         let deadline = Instant::now() + MAJORITY_WAIT_MAX;
-        // Who has answered, and the leader that it named last.
-        let mut heard = BTreeMap::new();
-        while Instant::now() < deadline && !cluster.is_removed() {
+        let (mut heard, mut reported) = (BTreeSet::new(), Instant::now());
+        while !cluster.is_removed() {
             let others = cluster.other_voters(&BTreeMap::new());
             // Its own address first: a copy that was set back as well must end, and must not get the log in the original's name.
             let asked: Vec<_> = cluster.peer(cluster.node_id()).into_iter().chain(others.iter().cloned()).collect();
+            let mut leaders = BTreeSet::new();
             for (id, answer) in participation.ask(&asked, false, false).await {
                 if id == *cluster.node_id() {
                     if ![0, started.0].contains(&answer.started_ms) {
@@ -285,12 +285,20 @@ impl Raft {
                     tracing::error!(member = %id, ?seen, ?own, "this node's disk was set back: another member has seen a newer state of it");
                     return Ok(true);
                 }
-                heard.insert(id, answer.leader);
+                heard.insert(id);
+                leaders.insert(answer.leader);
             }
-            let is_leader = |id: &NodeId| heard.values().any(|leader| leader == id.as_str());
-            let is_leader_missing = others.iter().any(|peer| is_leader(&peer.id) && !heard.contains_key(&peer.id));
-            if 2 * (heard.len() + 1) > others.len() + 1 && !is_leader_missing {
+            let missing: Vec<NodeId> = others.iter().map(|peer| peer.id.clone()).filter(|id| !heard.contains(id)).collect();
+            if 2 * (heard.len() + 1) > others.len() + 1 && !missing.iter().any(|id| leaders.contains(id.as_str())) {
                 break;
+            }
+            if Instant::now() >= deadline {
+                tracing::warn!("this node votes without knowing whether its disk was set back: {}", Lacks::Answers(missing));
+                break;
+            }
+            if reported.elapsed() >= REPORT_INTERVAL {
+                tracing::info!("this node checks whether its disk was set back: {}", Lacks::Answers(missing));
+                reported = Instant::now();
             }
             tokio::time::sleep(PAUSE).await;
         }

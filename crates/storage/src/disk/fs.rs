@@ -105,7 +105,8 @@ impl Disk for FsDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all()
+        File::open(dir)?.sync_all()?;
+        RECLAIMER.take_failed_sync(dir)
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
@@ -173,6 +174,7 @@ impl DiskFile for FsFile {
 mod tests {
     use super::*;
     use crate::disk::reclaim::FREE_BYTES_MIN;
+    use crate::disk::reclaim::tests::await_reclaimer;
 
     #[test]
     fn files_and_folders_are_for_the_owner_only() {
@@ -213,9 +215,7 @@ mod tests {
         [&read, &unread].into_iter().for_each(|path| FsDisk.discard(path).unwrap());
         assert!(FsDisk.list(root.path()).unwrap().is_empty());
         // Once the second file is shortened, the first one has had its turn. On a full disk neither is shortened.
-        while unknown.metadata().unwrap().len() > STEP_BYTES && FsDisk.free_bytes(root.path()).unwrap() > 2 * FREE_BYTES_MIN {
-            std::thread::sleep(std::time::Duration::from_millis(1));
-        }
+        await_reclaimer(|| unknown.metadata().unwrap().len() <= STEP_BYTES || FsDisk.free_bytes(root.path()).unwrap() < 2 * FREE_BYTES_MIN);
         let mut end = [0; 3];
         reader.read_exact_at(&mut end, 3 * STEP_BYTES).unwrap();
         assert_eq!(&end, b"end");

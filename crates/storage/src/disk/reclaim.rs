@@ -22,7 +22,7 @@ pub(super) const STEP_BYTES: u64 = 1 << 20;
 /// With less free space than this, space matters more than latency, and a file is freed at once.
 pub(super) const FREE_BYTES_MIN: u64 = 1 << 30;
 /// Files that wait, at most. Each takes a file descriptor.
-const WAITING_MAX: usize = 512;
+const WAITING_MAX: usize = 128;
 /// The pause while all waiting files are still open.
 const OPEN_PAUSE: Duration = Duration::from_millis(50);
 
@@ -59,6 +59,8 @@ pub(super) struct Removed {
 pub(super) struct Reclaimer {
     in_use: Mutex<BTreeMap<Key, Weak<()>>>,
     queue: Mutex<Queue>,
+    /// By folder. The system reports a failed sync only once, and the folder's owner must learn of it.
+    failed_syncs: Mutex<BTreeMap<PathBuf, io::Error>>,
 }
 
 struct Queue {
@@ -72,7 +74,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Reclaimer {
     pub(super) const fn new() -> Reclaimer {
-        Reclaimer { in_use: Mutex::new(BTreeMap::new()), queue: Mutex::new(Queue { waiting: VecDeque::new(), has_thread: false }) }
+        Reclaimer {
+            in_use: Mutex::new(BTreeMap::new()),
+            failed_syncs: Mutex::new(BTreeMap::new()),
+            queue: Mutex::new(Queue { waiting: VecDeque::new(), has_thread: false }),
+        }
     }
 
     /// Calls `open`, which opens `path`, and notes that the file is in use. Holds no lock meanwhile: the disk may hang.
@@ -108,6 +114,11 @@ impl Reclaimer {
         }
     }
 
+    /// Returns the error of a sync of `folder` that has failed in the background, once.
+    pub(super) fn take_failed_sync(&self, folder: &Path) -> io::Result<()> {
+        lock(&self.failed_syncs).remove(folder).map_or(Ok(()), Err)
+    }
+
     /// Ends when no file waits.
     fn run(&self) {
         loop {
@@ -132,10 +143,17 @@ impl Reclaimer {
             lock(&self.queue).waiting.push_back(removed);
             return false;
         }
-        if let Err(error) = removed.shorten() {
+        // Without the sync, a crash could bring the name back, for a file that is cut short.
+        if let Err(error) = self.sync_folder(&removed.folder).and_then(|()| removed.shorten()) {
             tracing::warn!(%error, folder = %removed.folder.display(), "cannot free a removed file in steps: it is freed at once");
         }
         true
+    }
+
+    fn sync_folder(&self, folder: &Path) -> io::Result<()> {
+        File::open(folder)?.sync_all().inspect_err(|error| {
+            lock(&self.failed_syncs).insert(folder.to_owned(), io::Error::new(error.kind(), error.to_string()));
+        })
     }
 }
 
@@ -152,8 +170,6 @@ impl Removed {
         if metadata.nlink() > 0 {
             return Ok(());
         }
-        // Else a crash could bring the name back, for a file that is cut short.
-        File::open(&self.folder)?.sync_all()?;
         let mut length = metadata.len();
         while length > STEP_BYTES && self.free_bytes()? >= FREE_BYTES_MIN {
             length -= STEP_BYTES;
@@ -171,7 +187,7 @@ impl Removed {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     const FILE_BYTES: u64 = 3 * STEP_BYTES + 1;
@@ -187,6 +203,15 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         lock(&reclaimer.queue).waiting.push_back(Removed::new(file.try_clone().unwrap(), &path).unwrap());
         (Removed::new(file, &path).unwrap(), result)
+    }
+
+    /// Waits until the background thread has made `is_done` true.
+    pub(in crate::disk) fn await_reclaimer(is_done: impl Fn() -> bool) {
+        let began = std::time::Instant::now();
+        while !is_done() {
+            assert!(began.elapsed() < Duration::from_secs(60), "the reclaimer has not done it");
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     fn length(removed: &Removed) -> u64 {
@@ -239,15 +264,23 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_sync_is_kept_for_the_owner_of_the_folder() {
+        let reclaimer = Reclaimer::new();
+        // A device that cannot be synced.
+        let folder = Path::new("/dev/null");
+        assert!(reclaimer.sync_folder(folder).is_err());
+        assert!(reclaimer.take_failed_sync(Path::new("/other")).is_ok());
+        assert!(reclaimer.take_failed_sync(folder).is_err());
+    }
+
+    #[test]
     fn the_thread_ends_with_the_last_file_and_another_one_starts_with_the_next() {
         static RECLAIMER: Reclaimer = Reclaimer::new();
         let folder = tempfile::tempdir().unwrap();
         for _ in 0..2 {
             let file = tempfile::tempfile_in(folder.path()).unwrap();
             RECLAIMER.free(Removed::new(file, &folder.path().join("gone")).unwrap());
-            while lock(&RECLAIMER.queue).has_thread {
-                std::thread::sleep(Duration::from_millis(1));
-            }
+            await_reclaimer(|| !lock(&RECLAIMER.queue).has_thread);
             assert!(lock(&RECLAIMER.queue).waiting.is_empty());
         }
     }
