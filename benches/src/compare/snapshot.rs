@@ -1,7 +1,7 @@
 //! A snapshot of all secrets, and its way back into the running cluster.
 //!
 //! Vault's API for Conclave and OpenBao: the restore is over when a secret that was written after the snapshot is gone at the leader.
-//! etcd has no restore into a running cluster. As its documentation says, all nodes are stopped, `etcdctl` lays out each data folder anew, and all are
+//! etcd has no restore into a running cluster. As its documentation says, all nodes are stopped, `etcdctl` restores each data folder, and all are
 //! started. The restore is over when they are healthy. What `etcdctl` alone takes for one folder is reported too.
 
 use std::path::Path;
@@ -34,7 +34,7 @@ pub(crate) struct Snapshot {
     pub(crate) save_seconds: f64,
     /// Until the cluster serves the restored state.
     pub(crate) restore_seconds: f64,
-    /// Of etcd: to lay out the folder of one stopped node, while nothing else is restored.
+    /// etcd only: the time to restore the folder of a single stopped node.
     pub(crate) one_folder_seconds: Option<f64>,
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn run(cluster: &mut Cluster, folder: &Path, processes: &mut Pr
 }
 
 async fn by_etcdctl(cluster: &mut Cluster, folder: &Path, processes: &mut Processes) -> Result<Snapshot> {
-    let (file, anew) = (folder.join("etcd-snapshot"), folder.join("etcd-restored"));
+    let (file, restored_folder) = (folder.join("etcd-snapshot"), folder.join("etcd-restored"));
     let endpoint = format!("{}://{}", cluster.access.scheme(), cluster.nodes[cluster.leader().await?].address);
     let authority = cluster.access.authority().map(|file| format!("--cacert={}", file.display()));
     let etcdctl = |arguments: Vec<String>| {
@@ -86,8 +86,8 @@ async fn by_etcdctl(cluster: &mut Cluster, folder: &Path, processes: &mut Proces
     let save_seconds = etcdctl(vec![format!("--endpoints={endpoint}"), "snapshot".into(), "save".into(), file_text.clone()]).await?;
     let bytes = std::fs::metadata(&file).context("look at etcd's snapshot")?.len();
     let restore = |options: Vec<String>| etcdctl([vec!["snapshot".into(), "restore".into(), file_text.clone()], options].concat());
-    let one_folder_seconds = restore(vec![format!("--data-dir={}", anew.display())]).await?;
-    std::fs::remove_dir_all(&anew).context("remove the folder that etcdctl laid out")?;
+    let one_folder_seconds = restore(vec![format!("--data-dir={}", restored_folder.display())]).await?;
+    std::fs::remove_dir_all(&restored_folder).context("remove the folder that etcdctl restored")?;
     // Stopping the nodes and removing their folders is not timed.
     for at in 0..cluster.nodes.len() {
         cluster.stop(at, Signal::TERM, processes).await?;

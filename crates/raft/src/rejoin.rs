@@ -293,11 +293,17 @@ impl Raft {
                 break;
             }
             if Instant::now() >= deadline {
-                tracing::warn!("this node votes without knowing whether its disk was set back: {}", Lacks::Answers(missing));
+                tracing::warn!(
+                    "could not check that this node has lost no data ({}): it votes anyway. If it was started from an old disk image, stop it and empty its data folder",
+                    Lacks::Answers(missing)
+                );
                 break;
             }
             if reported.elapsed() >= REPORT_INTERVAL {
-                tracing::info!("this node checks whether its disk was set back: {}", Lacks::Answers(missing));
+                tracing::info!(
+                    "this node does not vote until the other members confirm that it has lost no data: {}",
+                    Lacks::Answers(missing)
+                );
                 reported = Instant::now();
             }
             tokio::time::sleep(PAUSE).await;

@@ -174,7 +174,7 @@ impl Removed {
         while length > STEP_BYTES && self.free_bytes()? >= FREE_BYTES_MIN {
             length -= STEP_BYTES;
             self.file.set_len(length)?;
-            // A journalling file system would else collect the steps, and hand them to the disk together.
+            // Otherwise a journalling file system would collect the steps and send them to the disk together.
             self.file.sync_data()?;
         }
         Ok(())
