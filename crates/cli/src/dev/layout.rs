@@ -8,7 +8,7 @@
 
 use std::fmt::Write as _;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -234,8 +234,7 @@ fn pick_ports(first: u16, count: usize) -> Result<Vec<u16>, Fault> {
     if first == 0 {
         // All are held until all are known, so that none comes twice.
         let held: io::Result<Vec<TcpListener>> = (0..count).map(|_| listen(0)).collect();
-        let held = held.map_err(|error| Fault::local(format!("find free ports: {error}")))?;
-        let ports: io::Result<Vec<u16>> = held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect();
+        let ports = held.and_then(|held| held.iter().map(reserve).collect());
         return ports.map_err(|error| Fault::local(format!("find free ports: {error}")));
     }
     let ports: Vec<u16> = (0..count).map_while(|step| first.checked_add(u16::try_from(step).ok()?)).collect();
@@ -247,6 +246,17 @@ fn pick_ports(first: u16, count: usize) -> Result<Vec<u16>, Fault> {
         drop(listen(port).map_err(|error| port_fault(port, &whose, &error))?);
     }
     Ok(ports)
+}
+
+/// Returns the port of `listener`, and keeps Linux from giving it to another program before a node listens there.
+///
+/// It leaves a connection in TIME-WAIT. For a minute, the port is then only for who asks for it by number and with `SO_REUSEADDR`, as nodes do.
+fn reserve(listener: &TcpListener) -> io::Result<u16> {
+    let address = listener.local_addr()?;
+    let _client = TcpStream::connect(address)?;
+    // The side that closes first is the one that waits.
+    drop(listener.accept()?);
+    Ok(address.port())
 }
 
 fn listen(port: u16) -> io::Result<TcpListener> {
@@ -318,6 +328,15 @@ mod tests {
         let fault = pick_ports(port, 1).unwrap_err().to_string();
         assert!(fault.contains(&port.to_string()) && fault.contains("--port"), "{fault}");
         assert!(pick_ports(65_534, 6).unwrap_err().to_string().contains("65535"));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_port_that_was_picked_is_kept_for_the_node() {
+        let port = pick_ports(0, 1).unwrap()[0];
+        let other_program = tokio::net::TcpSocket::new_v4().unwrap().bind((Ipv4Addr::LOCALHOST, port).into());
+        assert_eq!(other_program.unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        listen(port).unwrap();
     }
 
     #[test]
