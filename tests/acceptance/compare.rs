@@ -186,7 +186,9 @@ fn kind_of(word: &str) -> Option<String> {
         return Some("TOKEN".to_owned());
     }
     let (random, namespace) = word.split_once('.').unwrap_or((word, ""));
-    let mixed = random.bytes().any(|byte| byte.is_ascii_lowercase()) && random.bytes().any(|byte| byte.is_ascii_uppercase());
+    // Two kinds of characters are enough: one accessor in 230 000 has letters of one case only.
+    let kinds = [u8::is_ascii_lowercase, u8::is_ascii_uppercase, u8::is_ascii_digit];
+    let mixed = kinds.into_iter().filter(|is_of_kind| random.as_bytes().iter().any(is_of_kind)).count() >= 2;
     if random.len() == 24 && mixed && all(random, |byte| byte.is_ascii_alphanumeric()) && [0, 6].contains(&namespace.len()) {
         return Some("ID".to_owned());
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tests::raw::request;
-use tests::{Cluster, eventually, fields, pass_over};
+use tests::{Cluster, eventually, fields, free_ports, pass_over};
 
 const CANARY: &str = "canary-7d20c4";
 /// How long records may be on their way.
@@ -211,7 +211,7 @@ async fn records_reach_sinks_of_every_type() {
 
 /// `None` where there is no openssl.
 async fn syslog_over_tls(cluster: &Cluster) -> Option<(Child, Received)> {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = free_ports(1)[0];
     let certs = cluster.certs();
     let mut command = std::process::Command::new("openssl");
     command
@@ -255,10 +255,8 @@ fn lag(cluster: &Cluster, name: &str) -> f64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_sink_stops_nobody_and_gets_every_record_later_also_after_a_kill() {
     let mut cluster = Cluster::builder().nodes(1).open().await;
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    let options = [("address", &*address.to_string())];
-    drop(listener);
+    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let options = [("address", &*address)];
     let refused = cluster.client().sys().audit_enable("dead", "socket", &options).await;
     assert!(refused.is_err_and(|error| error.to_string().contains("failed test message")), "a sink that does not work is not enabled");
     enable(&cluster, "socket", "socket", &[options[0], ("skip_test", "true")]).await;
@@ -276,7 +274,7 @@ async fn a_dead_sink_stops_nobody_and_gets_every_record_later_also_after_a_kill(
     }
 
     cluster.nodes[0].kill();
-    let received = serve_tcp(TcpListener::bind(address).unwrap());
+    let received = serve_tcp(TcpListener::bind(&address).unwrap());
     cluster.restart(0).await;
     cluster.unseal_everywhere().await;
     client.kv("secret").get("a19").await.unwrap();

@@ -343,7 +343,8 @@ async fn scheduled_snapshots_are_kept_pruned_and_tried() {
     run(&cluster, 0, "operator snapshot verify -online", &newest).expect_code(0);
     let mut bytes = std::fs::read(&newest).unwrap();
     let middle = bytes.len() / 2;
-    bytes[middle] ^= 8;
+    // Higher bits can be padding of a deflate block, which nobody reads.
+    bytes[middle] ^= 1;
     std::fs::write(&newest, bytes).unwrap();
     let broken = drill().expect_code(BROKEN);
     assert!(broken.stderr.contains("could not be restored"), "{broken:?}");

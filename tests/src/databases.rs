@@ -4,7 +4,6 @@
 
 use std::fs::File;
 use std::io::Write as _;
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -50,7 +49,7 @@ impl Database {
     pub fn start(self, statements: &[&str], certificate: Option<[&str; 2]>) -> Option<DatabaseServer> {
         let programs = self.programs()?;
         let folder = tempfile::tempdir().expect("a folder");
-        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr()).expect("a port").port();
+        let port = crate::free_ports(1)[0];
         for (name, text) in ["certificate.pem", "key.pem"].iter().zip(certificate.into_iter().flatten()) {
             std::fs::write(folder.path().join(name), text).expect("it is written");
         }

@@ -36,7 +36,9 @@ test('three share holders unseal a new cluster', async ({ start, visit }) => {
   await expect(operator.getByRole('heading', { name: 'This node is sealed' })).toBeVisible();
 
   const ann = await visit(first, '');
-  await ann.getByLabel('Your share').fill(shares[0]!.replace(/..$/, 'zz'));
+  // The last digit but one is all checksum, so another one there never gives a share.
+  const mistyped = shares[0]!.replace(/.(?=.$)/, (digit) => (digit.toUpperCase() === 'Z' ? 'Y' : 'Z'));
+  await ann.getByLabel('Your share').fill(mistyped);
   await ann.getByRole('button', { name: 'Enter share' }).click();
   await expect(ann.getByText('A character is wrong')).toBeVisible();
   await expect(ann.getByLabel('Your share'), 'a mistyped share can be corrected').not.toHaveValue('');

@@ -97,11 +97,12 @@ fn a_share_that_the_cluster_cannot_have_is_refused() {
 #[test]
 fn without_a_node_only_what_is_offline_works() {
     let folder = tempfile::tempdir().unwrap();
-    let nobody = format!("-address=http://{}", TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap());
-    let output = run(folder.path(), &[&nobody], &share(2).to_base64());
+    // A port that was free a moment ago could be another test's by now.
+    let nobody = "-address=http://127.0.0.1:1";
+    let output = run(folder.path(), &[nobody], &share(2).to_base64());
     assert_eq!(output.status.code(), Some(2));
     assert!(text(&output.stderr).contains("-offline") && output.stdout.is_empty(), "{}", text(&output.stderr));
-    let output = run(folder.path(), &[&nobody, "-offline"], &share(2).to_base64());
+    let output = run(folder.path(), &[nobody, "-offline"], &share(2).to_base64());
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     assert!(text(&output.stdout).contains("Cluster   ____"));
 }

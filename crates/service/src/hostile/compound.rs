@@ -20,6 +20,8 @@ use crate::testing::{Asking, World};
 
 /// Policies that are tried; `CONCLAVE_COMPOUND_CASES` sets another number.
 const CASES: u32 = 48;
+/// How often [`CASES`] more are tried while some call was never done or never denied. One series can miss either by chance.
+const EXTRA_SERIES_MAX: usize = 10;
 
 const PATTERNS: [&str; 24] = [
     "a/*",
@@ -243,8 +245,7 @@ fn compare<P: Strategy>(world: &World, runtime: &Runtime, policies: P, caller: i
     let cases = std::env::var("CONCLAVE_COMPOUND_CASES").map_or(CASES, |cases| cases.parse().expect("CONCLAVE_COMPOUND_CASES is a number"));
     // How often each was done, and how often it was denied.
     let counts = std::cell::RefCell::new(vec![(0, 0); compounds.len()]);
-    let mut runner = TestRunner::new(Config { cases, failure_persistence: None, ..Config::default() });
-    let tried = runner.run(&(policies, any::<bool>()), |(policies, is_wrapped)| {
+    let try_case = |(policies, is_wrapped): (P::Value, bool)| {
         runtime.block_on(async {
             let token = caller(policies).await;
             let mut denied = BTreeMap::new();
@@ -279,12 +280,19 @@ fn compare<P: Strategy>(world: &World, runtime: &Runtime, policies: P, caller: i
             }
             Ok(())
         })
-    });
-    if let Err(error) = tried {
-        panic!("{error}");
+    };
+    let strategy = (policies, any::<bool>());
+    for cases in std::iter::once(cases).chain([CASES; EXTRA_SERIES_MAX]) {
+        let mut runner = TestRunner::new(Config { cases, failure_persistence: None, ..Config::default() });
+        if let Err(error) = runner.run(&strategy, try_case) {
+            panic!("{error}");
+        }
+        if counts.borrow().iter().all(|(done, denied)| *done > 0 && *denied > 0) {
+            break;
+        }
     }
     for (compound, (done, denied)) in compounds.iter().zip(counts.into_inner()) {
-        assert!(cases < CASES || (done > 0 && denied > 0), "{} {}: {done} done, {denied} denied", compound.path, compound.body);
+        assert!(done > 0 && denied > 0, "{} {}: {done} done, {denied} denied", compound.path, compound.body);
     }
 }
 
