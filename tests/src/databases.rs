@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io::Write as _;
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -49,7 +50,7 @@ impl Database {
     pub fn start(self, statements: &[&str], certificate: Option<[&str; 2]>) -> Option<DatabaseServer> {
         let programs = self.programs()?;
         let folder = tempfile::tempdir().expect("a folder");
-        let port = crate::free_ports(1)[0];
+        let port = reserve_port().expect("a port");
         for (name, text) in ["certificate.pem", "key.pem"].iter().zip(certificate.into_iter().flatten()) {
             std::fs::write(folder.path().join(name), text).expect("it is written");
         }
@@ -189,4 +190,12 @@ impl Drop for DatabaseServer {
     fn drop(&mut self) {
         self.crash();
     }
+}
+
+/// A free port. A connection in TIME-WAIT keeps the system from giving it to another test while the server is set up.
+fn reserve_port() -> std::io::Result<u16> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let _client = TcpStream::connect(listener.local_addr()?)?;
+    drop(listener.accept()?);
+    Ok(listener.local_addr()?.port())
 }
