@@ -13,6 +13,7 @@ use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use client::Method;
 use futures::FutureExt;
 use round::{Failure, ROUNDS, keep_versions, rounds};
 use rustix::process::Resource;
@@ -533,13 +534,20 @@ async fn snapshot_install() {
     const DUE: usize = 100;
     let settings = format!("snapshot_interval = \"1s\"\n  snapshot_threshold = {DUE}\n  trailing_logs = 0");
     let cluster = Cluster::builder().alone().storage(&settings).open().await;
-    // Some megabytes, so that a snapshot takes a while; twice what is due, since the last snapshot may be of the moment before.
-    let write = async |client: client::Client| {
-        for number in 0..2 * DUE {
-            let body = fields(json!({ "value": "x".repeat(32 << 10) }));
+    // Without versions, so that the table does not grow from round to round: the larger it is, the rarer are snapshots.
+    let mount = json!({ "type": "kv", "options": { "version": "1" } });
+    cluster.client().request(Method::Post, "sys/mounts/weight").body(&mount).send().await.unwrap();
+    // Some megabytes, so that a snapshot takes a while.
+    let write = async |client: client::Client, numbers: std::ops::Range<usize>| {
+        let body = json!({ "value": "x".repeat(32 << 10) });
+        for number in numbers {
             // One may be refused while the leader changes.
-            let _ = client.kv("secret").put(&format!("weight/{number}"), body, None).await;
+            let _ = client.request(Method::Post, &format!("weight/{number}")).body(&body).send().await;
         }
+    };
+    let snapshot_of = |node: &Node| {
+        let files = fs::read_dir(node.data_dir.join("snapshots")).unwrap().map(|file| file.unwrap().path());
+        files.filter(|file| file.extension().is_some_and(|extension| extension == "snapshot")).max()
     };
     rounds(cluster, async |cluster, dice| {
         let leader = cluster.leader().await;
@@ -547,7 +555,13 @@ async fn snapshot_install() {
         let installed = |cluster: &Cluster| cluster.nodes[away].trace().matches(INSTALLED).count();
         let before = installed(cluster);
         cluster.nodes[away].kill();
-        write(cluster.client_at(leader)).await;
+        write(cluster.client_at(leader), 0..DUE).await;
+        let others = || cluster.nodes.iter().enumerate().filter(|(at, _)| *at != away).map(|(_, node)| snapshot_of(node));
+        let earlier: Vec<_> = others().collect();
+        write(cluster.client_at(leader), DUE..2 * DUE).await;
+        let are_newer = async || if others().zip(&earlier).all(|(now, then)| now > *then) { Ok(()) } else { Err("not yet") };
+        eventually("the others make snapshots of what the follower lacks", END_MAX, are_newer).await;
+        // They purge their logs at the next interval.
         sleep(millis(dice, 2_500, 4_000)).await;
         cluster.nodes[away].start();
         let dies = *dice.pick(&[None, Some(away), Some(leader)]);
