@@ -1,13 +1,12 @@
 //! Members by `bao` and by hvac, unchanged, at whichever node: also one that does not lead, which OpenBao sends away. The shapes are those
 //! of a real OpenBao on Raft.
 
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use tests::{Cluster, eventually};
+use tests::{Cluster, eventually, free_ports};
 
 use crate::bao::{Bao, Output};
 use crate::check::Tally;
@@ -140,11 +139,7 @@ impl OnRaft {
         let folder = tempfile::tempdir().expect("the system has a temporary folder");
         let data = folder.path().join("data");
         std::fs::create_dir(&data).expect("a folder can be made in a new folder");
-        let port = || {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-            listener.local_addr().expect("a bound socket has an address").port()
-        };
-        let (api, peers) = (port(), port());
+        let [api, peers] = free_ports(2)[..] else { unreachable!("two ports were asked for") };
         let config = folder.path().join("server.hcl");
         let text = format!(
             "storage \"raft\" {{\n  path = \"{}\"\n  node_id = \"n1\"\n}}\nlistener \"tcp\" {{\n  address = \"127.0.0.1:{api}\"\n  cluster_address = \

@@ -1,6 +1,6 @@
 //! A real OpenBao as the yardstick: one node, in memory, open, with KV v2 at `secret/`, as [`tests::Cluster`] has it.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -26,9 +26,8 @@ impl OpenBao {
     /// Starts it, makes its keys, opens it, and waits until it serves.
     pub(crate) fn start(program: &Path) -> OpenBao {
         let folder = tempfile::tempdir().expect("the system has a temporary folder");
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-        let address = listener.local_addr().expect("a bound socket has an address");
-        drop(listener);
+        // By default its port for peers is the next one.
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, tests::free_ports(2)[0]));
         let config = folder.path().join("server.hcl");
         // Audit devices come from the configuration there, and Vault's paths of rekey and generate-root are off, unless it says otherwise.
         let text = format!(

@@ -534,7 +534,7 @@ async fn snapshot_install() {
     const DUE: usize = 100;
     let settings = format!("snapshot_interval = \"1s\"\n  snapshot_threshold = {DUE}\n  trailing_logs = 0");
     let cluster = Cluster::builder().alone().storage(&settings).open().await;
-    // Without versions, so that the table does not grow from round to round: the larger it is, the rarer are snapshots.
+    // Without versions, so that the table grows little from round to round: the larger it is, the rarer are snapshots.
     let mount = json!({ "type": "kv", "options": { "version": "1" } });
     cluster.client().request(Method::Post, "sys/mounts/weight").body(&mount).send().await.unwrap();
     // Some megabytes, so that a snapshot takes a while.
@@ -555,12 +555,17 @@ async fn snapshot_install() {
         let installed = |cluster: &Cluster| cluster.nodes[away].trace().matches(INSTALLED).count();
         let before = installed(cluster);
         cluster.nodes[away].kill();
-        write(cluster.client_at(leader), 0..DUE).await;
         let others = || cluster.nodes.iter().enumerate().filter(|(at, _)| *at != away).map(|(_, node)| snapshot_of(node));
-        let earlier: Vec<_> = others().collect();
-        write(cluster.client_at(leader), DUE..2 * DUE).await;
-        let are_newer = async || if others().zip(&earlier).all(|(now, then)| now > *then) { Ok(()) } else { Err("not yet") };
-        eventually("the others make snapshots of what the follower lacks", END_MAX, are_newer).await;
+        // Twice, because the first new snapshot may have begun before the kill.
+        for numbers in [0..DUE, DUE..2 * DUE] {
+            let earlier: Vec<_> = others().collect();
+            write(cluster.client_at(leader), numbers).await;
+            // A busy node makes snapshots of 2 MiB a second at most.
+            let bytes = others().flatten().filter_map(|file| fs::metadata(file).ok()).map(|file| file.len()).max().unwrap_or(0);
+            let patience = END_MAX + Duration::from_secs(bytes / (2 << 20));
+            let are_newer = async || if others().zip(&earlier).all(|(now, then)| now > *then) { Ok(()) } else { Err("not yet") };
+            eventually("the others make new snapshots", patience, are_newer).await;
+        }
         // They purge their logs at the next interval.
         sleep(millis(dice, 2_500, 4_000)).await;
         cluster.nodes[away].start();

@@ -36,7 +36,7 @@ test('three share holders unseal a new cluster', async ({ start, visit }) => {
   await expect(operator.getByRole('heading', { name: 'This node is sealed' })).toBeVisible();
 
   const ann = await visit(first, '');
-  // The last digit but one is all checksum, so another one there never gives a share.
+  // The second-to-last digit holds only checksum bits, so changing it always makes the share invalid.
   const mistyped = shares[0]!.replace(/.(?=.$)/, (digit) => (digit.toUpperCase() === 'Z' ? 'Y' : 'Z'));
   await ann.getByLabel('Your share').fill(mistyped);
   await ann.getByRole('button', { name: 'Enter share' }).click();

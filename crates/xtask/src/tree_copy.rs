@@ -85,7 +85,7 @@ fn files_below(tree: &Path, folder: &Path) -> Result<BTreeSet<PathBuf>> {
 mod tests {
     use super::*;
 
-    /// `crates/proto/proto` is one: without it nothing above `storage` builds.
+    /// `crates/proto/proto` is such a link: without it nothing above `storage` builds.
     #[test]
     fn a_link_to_a_folder_leads_into_the_copy() {
         let folder = tempfile::tempdir().unwrap();

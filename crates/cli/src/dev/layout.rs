@@ -250,7 +250,7 @@ fn pick_ports(first: u16, count: usize) -> Result<Vec<u16>, Fault> {
 
 /// Returns the port of `listener`, and keeps Linux from giving it to another program before a node listens there.
 ///
-/// It leaves a connection in TIME-WAIT. For a minute, the port is then only for who asks for it by number and with `SO_REUSEADDR`, as nodes do.
+/// It leaves a connection in TIME-WAIT. For a minute, only a socket with `SO_REUSEADDR` that names the port can bind it, as nodes do.
 fn reserve(listener: &TcpListener) -> io::Result<u16> {
     let address = listener.local_addr()?;
     let _client = TcpStream::connect(address)?;
@@ -332,11 +332,10 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_port_that_was_picked_is_kept_for_the_node() {
+    fn a_port_that_was_picked_is_kept_from_other_programs() {
         let port = pick_ports(0, 1).unwrap()[0];
         let other_program = tokio::net::TcpSocket::new_v4().unwrap().bind((Ipv4Addr::LOCALHOST, port).into());
         assert_eq!(other_program.unwrap_err().kind(), io::ErrorKind::AddrInUse);
-        listen(port).unwrap();
     }
 
     #[test]

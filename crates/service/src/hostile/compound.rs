@@ -18,9 +18,9 @@ use types::Verb;
 use super::{capabilities, token_with};
 use crate::testing::{Asking, World};
 
-/// Policies that are tried; `CONCLAVE_COMPOUND_CASES` sets another number.
+/// Policies that are tried at least; `CONCLAVE_COMPOUND_CASES` sets another number.
 const CASES: u32 = 48;
-/// How often [`CASES`] more are tried while some call was never done or never denied. One series can miss either by chance.
+/// Most extra series of [`CASES`] policies. They run until every call was both done and denied, which one series can miss by chance.
 const EXTRA_SERIES_MAX: usize = 10;
 
 const PATTERNS: [&str; 24] = [
