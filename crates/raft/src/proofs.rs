@@ -330,7 +330,12 @@ impl Proofs {
     /// Whether this node, which follows, may acknowledge an entry. `applied`: the newest entry that it has applied.
     pub(crate) fn takes(&self, index: Index, batch: &Bytes, applied: Option<Index>) -> bool {
         let Some((record, written)) = self.record() else { return true };
-        if index <= record.plain_until || applied.is_some_and(|applied| index <= applied) {
+        if applied.is_some_and(|applied| index <= applied) {
+            return true;
+        }
+        if index <= record.plain_until {
+            // It needs no proof, but may change the keys for what follows in the same message.
+            Proven::decode(batch).iter().for_each(|proven| self.note_change_of_keys(index, proven));
             return true;
         }
         // What is in the log and not applied yet may bring another key, or end the proofs, as a forced restore does until its keys have come.
@@ -588,6 +593,16 @@ mod tests {
         assert_eq!(leader.proofs.begin(&proven(&member, &secret, 15, false), &secret), Err(Refused::NeedsSignature));
         assert!(leader.proofs.begin(&proven(&member, &secret, 15, true), &secret).is_ok());
         assert_eq!(leader.proofs.prove(&encoded(&secret), Need::Tag, Index(15), true), None, "it proposes nothing itself");
+    }
+
+    /// A forced restore ends the proofs. It may be the last entry that needs none, and come in one message with the next.
+    #[test]
+    fn a_follower_notices_a_change_of_keys_among_the_entries_that_need_no_proof() {
+        let (follower, member) = (node("n1"), node("n2"));
+        let (secret, applied) = (change(b"\x01name"), Some(Index(19)));
+        assert!(!follower.proofs.takes(Index(21), &encoded(&secret), applied), "while no change of keys waits");
+        assert!(follower.proofs.takes(Index(20), &proven(&member, &secret, 15, true), applied));
+        assert!(follower.proofs.takes(Index(21), &encoded(&secret), applied));
     }
 
     /// Who leads could else pass a request on, or keep it for later.
