@@ -8,7 +8,7 @@
 
 use std::io::{self, Write};
 
-use crypto::digest::{Sha256, sha256};
+use crypto::digest::sha256;
 use flate2::write::GzDecoder;
 use serde_json::{Value, json};
 use types::{Index, Position, Term};
@@ -334,7 +334,6 @@ impl<'a> Unpacker<'a> {
             next: 0,
             parts: Default::default(),
             state: None,
-            state_sha: Sha256::new(),
             failed: None,
         };
         Unpacker { gzip: GzDecoder::new(tar), received: 0 }
@@ -374,9 +373,8 @@ impl<'a> Unpacker<'a> {
             return Err(ArchiveError::Short(missing));
         }
         let [meta, sums, sealed] = std::mem::take(&mut tar.parts);
-        let state_sum = std::mem::take(&mut tar.state_sha).finish();
         let receiver = tar.state.take().ok_or(ArchiveError::Short(STATE))?;
-        if sums != encode_sums(&sha256(&meta), &state_sum).into_bytes() {
+        if sums != encode_sums(&sha256(&meta), &receiver.sha256()).into_bytes() {
             return Err(ArchiveError::Sum(if sums_fit_meta(&sums, &meta) { STATE } else { META }));
         }
         let about = About::decode(&meta)?;
@@ -407,7 +405,6 @@ struct Tar<'a> {
     /// `meta.json`, `SHA256SUMS`, `SHA256SUMS.sealed`.
     parts: [Vec<u8>; 3],
     state: Option<Receiver>,
-    state_sha: Sha256,
     /// What is wrong; kept because the gzip hands on an [`io::Error`] only.
     failed: Option<ArchiveError>,
 }
@@ -462,10 +459,7 @@ impl Tar<'_> {
                 let taken = usize::try_from(*left).unwrap_or(usize::MAX).min(bytes.len());
                 *left -= taken as u64;
                 match *member {
-                    1 => {
-                        self.state_sha.update(&bytes[..taken]);
-                        self.state.as_mut().expect("made with the member").write(&bytes[..taken])?;
-                    }
+                    1 => self.state.as_mut().expect("made with the member").write(&bytes[..taken])?,
                     member => self.parts[member.saturating_sub(1)].extend_from_slice(&bytes[..taken]),
                 }
                 Ok(taken)

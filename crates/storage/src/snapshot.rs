@@ -1,8 +1,8 @@
 //! Snapshot files: the whole table in one stream, checked whole before any of it is used.
 //!
 //! Always: equal tables give equal files; a file under its final name was complete, verified and synced; a reader hands out
-//! records only after header, every record, counts, state hash and the SHA-256 over all were found right, and checks them
-//! again while it hands them out. One snapshot is kept.
+//! records only after header, every record, counts, state hash and the SHA-256 over all were found right, and checks the
+//! checksums again while it hands them out. One snapshot is kept.
 //! Knows nothing of keys' meaning; the SHA-256 is against damage, not against forgery. Layout: `docs/storage-format.md`, "Snapshot".
 
 #[cfg(test)]
@@ -43,6 +43,7 @@ const TOTALS_BYTES: usize = 2 * POSITION_BYTES + 8 + 8 + 32;
 const RECORD_HEAD_BYTES: usize = 4 + 4 + 4 + 8;
 /// In the place of a record's key length: no more records, the SHA-256 follows.
 const END: u32 = u32::MAX;
+const SHA_BYTES: usize = 32;
 const BUFFER_BYTES: usize = 256 << 10;
 const LOCK: &str = "no code panics while it holds the snapshots";
 
@@ -165,7 +166,7 @@ impl SnapshotStore {
         for name in disk.list(dir).map_err(io)?.into_iter().filter(|name| name.ends_with(SUFFIX)) {
             let path = dir.join(name);
             let file = open_file(&*disk, &path)?;
-            let info = Scan::start(file, &path)?.info()?;
+            let info = Scan::start(file, &path, Pass::first())?.info()?;
             let whole = file_bytes(&info.applied);
             if info.file_bytes != whole {
                 let what = if info.file_bytes < whole { "it is cut short" } else { "bytes after the trailer" };
@@ -240,8 +241,7 @@ impl SnapshotStore {
     /// Opens the kept snapshot and verifies all of it.
     pub fn reader(&self) -> Result<Option<SnapshotReader>, SnapshotError> {
         let Some(SnapshotSource { file, path, .. }) = self.source()? else { return Ok(None) };
-        let info = verify(&file, &path)?;
-        Ok(Some(SnapshotReader { file, path, info, temporary: None }))
+        SnapshotReader::verify(file, path, Pass::first()).map(Some)
     }
 
     /// Reads the kept snapshot once more and verifies all of it; whether there is one.
@@ -251,7 +251,7 @@ impl SnapshotStore {
     pub fn verify(&self, pace: &IoThrottle) -> Result<bool, VerifyError> {
         let Some(SnapshotSource { file, path, info }) = self.source()? else { return Ok(false) };
         file.forget_cached();
-        let mut scan = Scan::start(file, &path)?;
+        let mut scan = Scan::start(file, &path, Pass::first())?;
         loop {
             let offset = scan.offset;
             let record = scan.next()?;
@@ -289,7 +289,7 @@ impl SnapshotStore {
 
     /// Begins to take in a snapshot of at most `bytes_max` bytes.
     pub fn receive(&self, bytes_max: u64) -> Result<Receiver, SnapshotError> {
-        Ok(Receiver { temporary: self.temporary()?, bytes_max })
+        Ok(Receiver { temporary: self.temporary()?, bytes_max, sha: Sha256::new(), tail: Vec::new() })
     }
 
     /// Keeps a received snapshot in the place of the older one: durable on return. One kept already stays as it is.
@@ -539,6 +539,10 @@ impl<S: Sink> Writer<S> {
 pub struct Receiver {
     temporary: Temporary,
     bytes_max: u64,
+    /// Over all that has come but `tail`.
+    sha: Sha256,
+    /// The last [`SHA_BYTES`] that have come: in the end, the trailer's SHA-256.
+    tail: Vec<u8>,
 }
 
 impl Receiver {
@@ -552,16 +556,28 @@ impl Receiver {
         if chunk.len() as u64 > self.bytes_max - self.temporary.written {
             return Err(SnapshotError::TooLong { bytes_max: self.bytes_max });
         }
-        self.temporary.append(chunk, &[])
+        self.temporary.append(chunk, &[])?;
+        let (front, back) = chunk.split_at(chunk.len().saturating_sub(SHA_BYTES));
+        let passed = (self.tail.len() + back.len()).saturating_sub(SHA_BYTES);
+        self.sha.update(self.tail.drain(..passed).as_slice());
+        self.sha.update(front);
+        self.tail.extend_from_slice(back);
+        Ok(())
+    }
+
+    /// The SHA-256 of all that has come.
+    pub(crate) fn sha256(&self) -> [u8; SHA_BYTES] {
+        let mut whole = self.sha.clone();
+        whole.update(&self.tail);
+        whole.finish()
     }
 
     /// Syncs and verifies all of it. It replaces nothing until [`SnapshotStore::keep`].
     pub fn finish(self) -> Result<SnapshotReader, SnapshotError> {
-        let Receiver { temporary, .. } = self;
+        let Receiver { temporary, sha, .. } = self;
         temporary.file.sync_data().map_err(|source| temporary.io(source))?;
-        let (file, path) = (Arc::clone(&temporary.file), temporary.path.clone());
-        let info = verify(&file, &path)?;
-        Ok(SnapshotReader { file, path, info, temporary: Some(temporary) })
+        let reader = SnapshotReader::verify(Arc::clone(&temporary.file), temporary.path.clone(), Pass::Received { sha: sha.finish() })?;
+        Ok(SnapshotReader { temporary: Some(temporary), ..reader })
     }
 }
 
@@ -593,15 +609,21 @@ pub struct SnapshotReader {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     info: SnapshotInfo,
+    /// The trailer's checksum, which is over the whole file.
+    crc: u32,
     temporary: Option<Temporary>,
 }
 
 impl SnapshotReader {
     /// Opens a file and verifies all of it: reads it once.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<SnapshotReader, SnapshotError> {
-        let file = open_file(disk, path)?;
-        let info = verify(&file, path)?;
-        Ok(SnapshotReader { file, path: path.to_owned(), info, temporary: None })
+        SnapshotReader::verify(open_file(disk, path)?, path.to_owned(), Pass::first())
+    }
+
+    fn verify(file: Arc<dyn DiskFile>, path: PathBuf, pass: Pass) -> Result<SnapshotReader, SnapshotError> {
+        let mut scan = Scan::start(Arc::clone(&file), &path, pass)?;
+        while scan.next()?.is_some() {}
+        Ok(SnapshotReader { file, path, info: scan.info()?, crc: scan.crc, temporary: None })
     }
 
     /// What it is of.
@@ -614,10 +636,10 @@ impl SnapshotReader {
         &self.info.applied
     }
 
-    /// Hands out the records in the order of their keys, verifying everything once more. What was taken may be used only
-    /// when the end came without an error.
+    /// Hands out the records in the order of their keys, and checks by their checksums that they are those that were verified. What was
+    /// taken may be used only when the end came without an error.
     pub fn records(&self) -> Result<Records, SnapshotError> {
-        Ok(Records { scan: Scan::start(Arc::clone(&self.file), &self.path)?, done: false })
+        Ok(Records { scan: Scan::start(Arc::clone(&self.file), &self.path, Pass::Again { crc: self.crc })?, done: false })
     }
 }
 
@@ -640,10 +662,20 @@ impl Iterator for Records {
     }
 }
 
-fn verify(file: &Arc<dyn DiskFile>, path: &Path) -> Result<SnapshotInfo, SnapshotError> {
-    let mut scan = Scan::start(Arc::clone(file), path)?;
-    while scan.next()?.is_some() {}
-    scan.info()
+/// What is known of a file before it is read. Without the processor's SHA instructions, most of the time of reading is that of hashing.
+enum Pass {
+    /// Nothing: both hashes are computed, the state's and this one over the file.
+    First(Box<Sha256>),
+    /// The SHA-256 that its trailer must have, computed while it came in. The state's hash is computed.
+    Received { sha: [u8; SHA_BYTES] },
+    /// It was verified, and its trailer had this checksum. No hash is computed.
+    Again { crc: u32 },
+}
+
+impl Pass {
+    fn first() -> Pass {
+        Pass::First(Box::default())
+    }
 }
 
 /// Reads a file from front to end, checking all that can be checked at each place.
@@ -653,7 +685,7 @@ struct Scan {
     buffer: BytesMut,
     /// Where in the file `buffer` begins.
     offset: u64,
-    sha: Sha256,
+    pass: Pass,
     crc: u32,
     applied: Applied,
     found: Applied,
@@ -661,13 +693,13 @@ struct Scan {
 }
 
 impl Scan {
-    fn start(file: Arc<dyn DiskFile>, path: &Path) -> Result<Scan, SnapshotError> {
+    fn start(file: Arc<dyn DiskFile>, path: &Path, pass: Pass) -> Result<Scan, SnapshotError> {
         let mut scan = Scan {
             file,
             path: path.to_owned(),
             buffer: BytesMut::new(),
             offset: 0,
-            sha: Sha256::new(),
+            pass,
             crc: 0,
             applied: Applied::default(),
             found: Applied::default(),
@@ -708,6 +740,9 @@ impl Scan {
     fn take(&mut self, bytes: usize) -> Bytes {
         let taken = self.buffer.split_to(bytes).freeze();
         self.offset += bytes as u64;
+        if let Pass::First(sha) = &mut self.pass {
+            sha.update(&taken);
+        }
         taken
     }
 
@@ -731,7 +766,6 @@ impl Scan {
         if version != SNAPSHOT_VERSION {
             return Err(SnapshotError::Version { file: self.path.clone(), version });
         }
-        self.sha.update(&self.buffer[..length + 4]);
         let start = self.corrupt("header's fields");
         let header = self.take(length + 4);
         self.applied = decode_totals(&header.slice(HEAD_BYTES..length)).ok_or(start)?;
@@ -766,8 +800,9 @@ impl Scan {
         if *key <= self.last_key[..] {
             return Err(self.corrupt("keys are out of order"));
         }
-        self.found.count(key, revision, &self.buffer[RECORD_HEAD_BYTES + key_bytes..length]);
-        self.sha.update(&self.buffer[..length]);
+        if !matches!(self.pass, Pass::Again { .. }) {
+            self.found.count(key, revision, &self.buffer[RECORD_HEAD_BYTES + key_bytes..length]);
+        }
         let record = self.take(length);
         let key = record.slice(RECORD_HEAD_BYTES..RECORD_HEAD_BYTES + key_bytes);
         self.last_key = key.clone();
@@ -779,13 +814,18 @@ impl Scan {
         if self.crc != checksum {
             return Err(self.corrupt("trailer fails its checksum"));
         }
-        self.sha.update(&self.buffer[..8]);
         self.take(8);
-        self.fill(32, "trailer cut short")?;
-        if self.buffer[..32] != self.sha.clone().finish() {
+        self.fill(SHA_BYTES, "trailer cut short")?;
+        let sha = match &self.pass {
+            Pass::First(sha) => sha.clone().finish(),
+            Pass::Received { sha } => *sha,
+            Pass::Again { crc } if *crc == checksum => return Ok(()),
+            Pass::Again { .. } => return Err(self.corrupt("it is another snapshot than the one that was verified")),
+        };
+        if self.buffer[..SHA_BYTES] != sha {
             return Err(self.corrupt("SHA-256 over the file"));
         }
-        self.take(32);
+        self.take(SHA_BYTES);
         if self.found != self.applied {
             return Err(self.corrupt("counts or state hash are not those of the header"));
         }

@@ -132,6 +132,53 @@ fn totals_and_order_are_checked_though_all_checksums_are_right() {
     assert!(disk.paths().is_empty(), "refused ones leave nothing behind");
 }
 
+fn content_of(table: &MemoryTable) -> Vec<u8> {
+    let disk = MemoryDisk::new();
+    let store = open(&disk);
+    store.create(&*table.view().unwrap()).unwrap();
+    disk.content(&store.current_path().unwrap()).unwrap()
+}
+
+#[test]
+fn every_flipped_byte_of_what_is_received_is_refused_in_whatever_pieces() {
+    let (content, store) = (content_of(&small_table()), open(&MemoryDisk::new()));
+    let receive = |content: &[u8], piece: usize| {
+        let mut receiver = store.receive(1 << 20).unwrap();
+        content.chunks(piece).for_each(|chunk| receiver.write(chunk).unwrap());
+        assert_eq!(receiver.sha256(), crypto::digest::sha256(content), "{piece}");
+        receiver.finish().map(drop)
+    };
+    for piece in [1, 7, SHA_BYTES - 1, SHA_BYTES, SHA_BYTES + 1, content.len() - 1, content.len()] {
+        receive(&content, piece).unwrap();
+        for at in 0..content.len() {
+            let mut flipped = content.clone();
+            flipped[at] ^= 1;
+            assert!(matches!(receive(&flipped, piece), Err(SnapshotError::Corrupt { .. })), "{at} in pieces of {piece}");
+        }
+    }
+}
+
+#[test]
+fn records_end_with_an_error_when_the_file_has_changed_since_it_was_verified() {
+    let disk = MemoryDisk::new();
+    let store = open(&disk);
+    store.create(&*small_table().view().unwrap()).unwrap();
+    let (reader, path) = (store.reader().unwrap().unwrap(), store.current_path().unwrap());
+    let (content, file) = (disk.content(&path).unwrap(), disk.open(&path, OpenMode::Write).unwrap());
+    let read_after_writing = |content: &[u8]| {
+        file.write_at(content, 0).unwrap();
+        reader.records().and_then(Iterator::collect::<Result<Vec<_>, _>>)
+    };
+    read_after_writing(&content).unwrap();
+    for at in 0..content.len() - SHA_BYTES {
+        let mut flipped = content.clone();
+        flipped[at] ^= 1;
+        assert!(read_after_writing(&flipped).is_err(), "{at}");
+    }
+    let error = read_after_writing(&content_of(&table(1, 60))).unwrap_err();
+    assert!(error.to_string().contains("another snapshot"), "{error}");
+}
+
 #[test]
 fn sent_in_pieces_it_arrives_whole_and_takes_its_place_once_kept() {
     let (from, to) = (open(&MemoryDisk::new()), MemoryDisk::new());
