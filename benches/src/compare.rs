@@ -28,6 +28,7 @@ use crate::{conclave, machine};
 use args::Compare;
 use cells::Cell;
 use report::{Figures, Report, Row, Server};
+use scenarios::Scenario;
 
 /// How long each of the machine's own limits is measured.
 const PROBE_DURATION: Duration = Duration::from_secs(1);
@@ -72,6 +73,13 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
         }
     }
     let servers = idle(&clusters).await;
+    let chosen = args.scenarios();
+    let mut snapshots = Vec::new();
+    for cluster in &clusters {
+        snapshots.push(if chosen.contains(&Scenario::Snapshot) { Some(snapshot::save(cluster, folder).await) } else { None });
+    }
+    // The first cell is not to pay for what the snapshots left to be done.
+    sleep(IDLE_DURATION / 2).await;
     let seconds = args.seconds();
     let mut report = Report {
         format: report::FORMAT,
@@ -131,11 +139,10 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
             cluster.set_audit(false).await.with_context(|| format!("turn the audit device of {} off", cluster.maker.name()))?;
         }
     }
-    let chosen = args.scenarios();
     if !chosen.is_empty() {
         let secrets = cells::secrets_of(args, cells::VALUE_BYTES);
-        for cluster in &mut clusters {
-            let outcomes = scenarios::run(cluster, &chosen, args.trials(), secrets, folder, processes).await;
+        for (cluster, saved) in clusters.iter_mut().zip(snapshots) {
+            let outcomes = scenarios::run(cluster, &chosen, args.trials(), secrets, saved, processes).await;
             report.scenarios.push(outcomes);
         }
     }

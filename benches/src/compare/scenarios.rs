@@ -1,7 +1,6 @@
 //! What is not a rate: memory and disk, failover, restart, snapshot. One cluster after another; the last things that are done to them.
 
 use std::fmt::Write as _;
-use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use serde::Serialize;
@@ -9,7 +8,7 @@ use serde::Serialize;
 use super::failover;
 use super::report::Server;
 use super::restart::{self, Restarted};
-use super::snapshot::{self, Snapshot};
+use super::snapshot::{self, Saved, Snapshot};
 use crate::load::requests::Secrets;
 use crate::process::Processes;
 use crate::report::{milliseconds, ratio};
@@ -41,12 +40,14 @@ pub(crate) struct Outcomes {
 }
 
 /// Runs those that are asked for on one cluster. One that fails is told, and the others go on.
+///
+/// `saved` is there if a snapshot is asked for.
 pub(super) async fn run(
     cluster: &mut Cluster,
     chosen: &[Scenario],
     trials: usize,
     secrets: Secrets,
-    folder: &Path,
+    mut saved: Option<Result<Saved>>,
     processes: &mut Processes,
 ) -> Outcomes {
     let mut outcomes = Outcomes::default();
@@ -54,7 +55,11 @@ pub(super) async fn run(
     for scenario in chosen {
         eprintln!("{name}: {scenario:?}");
         let done: Result<()> = match scenario {
-            Scenario::Snapshot => snapshot::run(cluster, folder, processes).await.map(|done| outcomes.snapshot = Some(done)),
+            Scenario::Snapshot => match saved.take() {
+                Some(Ok(saved)) => snapshot::restore(cluster, saved, processes).await.map(|done| outcomes.snapshot = Some(done)),
+                Some(Err(error)) => Err(error),
+                None => Ok(()),
+            },
             Scenario::Restart => restart::run(cluster, secrets, processes).await.map(|done| outcomes.restart = Some(done)),
             Scenario::Failover => failover::run(cluster, trials, secrets, processes).await.map(|done| outcomes.failover_seconds = done),
         };

@@ -1,10 +1,12 @@
 //! A snapshot of all secrets, and its way back into the running cluster.
 //!
+//! Always: it is saved before any cell has run, when all servers hold the same. Afterwards the fastest one has been given the most.
+//!
 //! Vault's API for Conclave and OpenBao: the restore is over when a secret that was written after the snapshot is gone at the leader.
 //! etcd has no restore into a running cluster. As its documentation says, all nodes are stopped, `etcdctl` restores each data folder, and all are
 //! started. The restore is over when they are healthy. What `etcdctl` alone takes for one folder is reported too.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -13,7 +15,7 @@ use rustix::process::Signal;
 use serde::Serialize;
 use serde_json::json;
 use tokio::process::Command;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::process::Processes;
 use crate::servers::{Cluster, Maker, Node};
@@ -38,17 +40,51 @@ pub(crate) struct Snapshot {
     pub(crate) one_folder_seconds: Option<f64>,
 }
 
-/// Saves, and restores.
-pub(super) async fn run(cluster: &mut Cluster, folder: &Path, processes: &mut Processes) -> Result<Snapshot> {
+/// A snapshot that waits to be restored.
+pub(super) struct Saved {
+    file: PathBuf,
+    seconds: f64,
+}
+
+/// Saves a snapshot in `folder`.
+pub(super) async fn save(cluster: &Cluster, folder: &Path) -> Result<Saved> {
+    let file = folder.join(format!("{}.snapshot", cluster.maker.name()));
+    let leader = cluster.nodes[cluster.leader().await?].address;
     if cluster.maker == Maker::Etcd {
-        return by_etcdctl(cluster, folder, processes).await;
+        let mut options = vec![format!("--endpoints={}://{leader}", cluster.access.scheme())];
+        options.extend(cluster.access.authority().map(|file| format!("--cacert={}", file.display())));
+        return Ok(Saved { seconds: etcdctl_snapshot("save", &file, options).await?, file });
     }
+    let begin = Instant::now();
+    let (status, snapshot) =
+        ask((leader, &cluster.access), request("GET", SNAPSHOT, Some(&cluster.token), b"")).await.context("save a snapshot")?;
+    ensure!(status == 200, "save a snapshot: {status}");
+    // etcdctl syncs its file, too.
+    let written = std::fs::write(&file, snapshot).and_then(|()| std::fs::File::open(&file)?.sync_all());
+    written.with_context(|| format!("write {}", file.display()))?;
+    Ok(Saved { file, seconds: begin.elapsed().as_secs_f64() })
+}
+
+/// Restores a snapshot, and removes its file.
+pub(super) async fn restore(cluster: &mut Cluster, saved: Saved, processes: &mut Processes) -> Result<Snapshot> {
+    let Saved { file, seconds: save_seconds } = saved;
+    let bytes = std::fs::metadata(&file).with_context(|| format!("look at {}", file.display()))?.len();
+    let (restore_seconds, one_folder_seconds) = match cluster.maker {
+        Maker::Etcd => {
+            let one_folder_seconds = restore_one_folder(&file).await?;
+            (restore_all_folders(cluster, &file, processes).await?, Some(one_folder_seconds))
+        }
+        Maker::Conclave | Maker::Openbao => (restore_by_api(cluster, &file, processes).await?, None),
+    };
+    std::fs::remove_file(&file).with_context(|| format!("remove {}", file.display()))?;
+    Ok(Snapshot { bytes, save_seconds, restore_seconds, one_folder_seconds })
+}
+
+/// Returns the seconds until the leader serves the restored state.
+async fn restore_by_api(cluster: &mut Cluster, file: &Path, processes: &mut Processes) -> Result<f64> {
     let to = (cluster.nodes[cluster.leader().await?].address, &cluster.access);
     let token = Some(cluster.token.as_str());
-    let begin = Instant::now();
-    let (status, snapshot) = ask(to, request("GET", SNAPSHOT, token, b"")).await.context("save a snapshot")?;
-    let save_seconds = begin.elapsed().as_secs_f64();
-    ensure!(status == 200, "save a snapshot: {status}");
+    let snapshot = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
     done(to, token, "POST", MARKER, Some(json!({"data": {"written": "after the snapshot"}}))).await?;
     let begin = Instant::now();
     let (status, said) = ask(to, request("POST", SNAPSHOT, token, &snapshot)).await.context("restore a snapshot")?;
@@ -60,47 +96,43 @@ pub(super) async fn run(cluster: &mut Cluster, folder: &Path, processes: &mut Pr
         }
         sleep(POLL_INTERVAL).await;
     }
-    let restore_seconds = begin.elapsed().as_secs_f64();
+    let seconds = begin.elapsed().as_secs_f64();
     cluster.settle(processes).await.context("settle after a restore")?;
-    Ok(Snapshot { bytes: snapshot.len() as u64, save_seconds, restore_seconds, one_folder_seconds: None })
+    Ok(seconds)
 }
 
-async fn by_etcdctl(cluster: &mut Cluster, folder: &Path, processes: &mut Processes) -> Result<Snapshot> {
-    let (file, restored_folder) = (folder.join("etcd-snapshot"), folder.join("etcd-restored"));
-    let endpoint = format!("{}://{}", cluster.access.scheme(), cluster.nodes[cluster.leader().await?].address);
-    let authority = cluster.access.authority().map(|file| format!("--cacert={}", file.display()));
-    let etcdctl = |arguments: Vec<String>| {
-        let authority = authority.clone();
-        async move {
-            let mut command = Command::new("etcdctl");
-            command.env("ETCDCTL_API", "3").args(authority).args(&arguments).kill_on_drop(true);
-            let begin = Instant::now();
-            let output = command.output().await.context("etcdctl does not start (Debian: etcd-client)")?;
-            if !output.status.success() {
-                bail!("etcdctl {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
-            }
-            anyhow::Ok(begin.elapsed().as_secs_f64())
-        }
-    };
-    let file_text = file.display().to_string();
-    let save_seconds = etcdctl(vec![format!("--endpoints={endpoint}"), "snapshot".into(), "save".into(), file_text.clone()]).await?;
-    let bytes = std::fs::metadata(&file).context("look at etcd's snapshot")?.len();
-    let restore = |options: Vec<String>| etcdctl([vec!["snapshot".into(), "restore".into(), file_text.clone()], options].concat());
-    let one_folder_seconds = restore(vec![format!("--data-dir={}", restored_folder.display())]).await?;
-    std::fs::remove_dir_all(&restored_folder).context("remove the folder that etcdctl restored")?;
+/// Returns the seconds that `etcdctl` takes for one data folder.
+async fn restore_one_folder(file: &Path) -> Result<f64> {
+    let folder = file.with_extension("restored");
+    let seconds = etcdctl_snapshot("restore", file, vec![format!("--data-dir={}", folder.display())]).await?;
+    std::fs::remove_dir_all(&folder).context("remove the folder that etcdctl restored")?;
+    Ok(seconds)
+}
+
+/// Returns the seconds until all nodes of etcd are healthy again.
+async fn restore_all_folders(cluster: &mut Cluster, file: &Path, processes: &mut Processes) -> Result<f64> {
     // Stopping the nodes and removing their folders is not timed.
     for at in 0..cluster.nodes.len() {
         cluster.stop(at, Signal::TERM, processes).await?;
         std::fs::remove_dir_all(cluster.nodes[at].data()).context("remove the data of an etcd node")?;
     }
     let begin = Instant::now();
-    let options = |node: &Node| node.options(&ETCD_RESTORE_OPTIONS);
-    try_join_all(cluster.nodes.iter().map(options).map(restore)).await?;
+    let restore = |node: &Node| etcdctl_snapshot("restore", file, node.options(&ETCD_RESTORE_OPTIONS));
+    try_join_all(cluster.nodes.iter().map(restore)).await?;
     for at in 0..cluster.nodes.len() {
         cluster.respawn(at, processes)?;
     }
     cluster.settle(processes).await.context("settle after a restore")?;
-    let restore_seconds = begin.elapsed().as_secs_f64();
-    std::fs::remove_file(&file).context("remove etcd's snapshot")?;
-    Ok(Snapshot { bytes, save_seconds, restore_seconds, one_folder_seconds: Some(one_folder_seconds) })
+    Ok(begin.elapsed().as_secs_f64())
+}
+
+/// Runs `etcdctl snapshot ACTION FILE`, and returns the seconds that it took.
+async fn etcdctl_snapshot(action: &str, file: &Path, options: Vec<String>) -> Result<f64> {
+    let mut command = Command::new("etcdctl");
+    command.env("ETCDCTL_API", "3").args(["snapshot", action]).arg(file).args(options).kill_on_drop(true);
+    let begin = Instant::now();
+    let output = timeout(PATIENCE, command.output()).await.with_context(|| format!("etcdctl snapshot {action} does not end"))?;
+    let output = output.context("etcdctl does not start (Debian: etcd-client)")?;
+    ensure!(output.status.success(), "etcdctl snapshot {action}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(begin.elapsed().as_secs_f64())
 }
