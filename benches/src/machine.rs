@@ -2,6 +2,8 @@
 //!
 //! Always: reads `/proc`; where there is none, a cost is zero and shown as unknown.
 
+mod replication;
+
 use std::fs::OpenOptions;
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -69,7 +71,7 @@ pub(crate) fn measure(folder: &Path, probe: Duration) -> Result<Machine> {
     })
 }
 
-/// The machine's part of a single write: medians of one sync and one round trip, in seconds.
+/// The machine's part of a single write: medians, in seconds.
 #[derive(Clone, Copy, Serialize)]
 pub(crate) struct Floor {
     /// Append 4 KiB, then fdatasync.
@@ -77,13 +79,20 @@ pub(crate) struct Floor {
     /// Write 4 KiB over, then fdatasync.
     pub(crate) overwrite_sync: f64,
     pub(crate) round_trip: f64,
+    /// A write to three threads that do nothing but pass it on and sync it.
+    pub(crate) bare_replication: f64,
 }
 
 impl Floor {
     /// Measures it now, each part for as long as `probe`.
     pub(crate) fn measure(folder: &Path, probe: Duration) -> Result<Floor> {
         let (append_sync, overwrite_sync) = (append_sync(folder, probe)?.p50, overwrite_sync(folder, probe)?.p50);
-        Ok(Floor { append_sync, overwrite_sync, round_trip: loopback(probe)?.p50 })
+        Ok(Floor {
+            append_sync,
+            overwrite_sync,
+            round_trip: loopback(probe)?.p50,
+            bare_replication: replication::measure(folder, probe)?.p50,
+        })
     }
 
     /// The lower of both, part by part.
@@ -92,6 +101,7 @@ impl Floor {
             append_sync: self.append_sync.min(other.append_sync),
             overwrite_sync: self.overwrite_sync.min(other.overwrite_sync),
             round_trip: self.round_trip.min(other.round_trip),
+            bare_replication: self.bare_replication.min(other.bare_replication),
         }
     }
 }
@@ -140,11 +150,17 @@ fn overwrite_sync(folder: &Path, probe: Duration) -> Result<Percentiles> {
     Ok(percentiles)
 }
 
-fn loopback(probe: Duration) -> Result<Percentiles> {
+/// Both ends of a connection over loopback.
+fn connection() -> Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("listen on loopback")?;
-    let mut near = TcpStream::connect(listener.local_addr().context("a listener has an address")?).context("connect over loopback")?;
-    let (mut far, _) = listener.accept().context("accept over loopback")?;
+    let near = TcpStream::connect(listener.local_addr().context("a listener has an address")?).context("connect over loopback")?;
+    let (far, _) = listener.accept().context("accept over loopback")?;
     near.set_nodelay(true).and(far.set_nodelay(true)).context("set TCP_NODELAY")?;
+    Ok((near, far))
+}
+
+fn loopback(probe: Duration) -> Result<Percentiles> {
+    let (mut near, mut far) = connection()?;
     let echo = move || {
         let mut message = [0; MESSAGE_BYTES];
         while far.read_exact(&mut message).is_ok() && far.write_all(&message).is_ok() {}
@@ -272,6 +288,7 @@ mod tests {
             assert!(percentiles.p50 > 0.0 && percentiles.p50 <= percentiles.p99);
         }
         assert!(machine.filesystem.is_some());
+        assert!(Floor::measure(folder.path(), Duration::from_millis(50)).unwrap().bare_replication > 0.0);
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "the probe is removed");
     }
 }

@@ -44,6 +44,12 @@ pub(super) fn told(report: &Report) -> String {
         milliseconds(append),
         milliseconds(over),
     );
+    text.push_str(&format!(
+        "           three threads that only pass bytes on and sync them: {} ms, {:.1} times the floor ({:.1} times overwritten)\n",
+        milliseconds(floor.bare_replication),
+        floor.bare_replication / append,
+        floor.bare_replication / over,
+    ));
     for (server, figures) in report.servers.iter().zip(&row.figures) {
         let Some(figures) = figures else { continue };
         let (p50, times) = (figures.latency_seconds.p50, figures.latency_seconds.p50 / append);
