@@ -56,20 +56,27 @@ pub(crate) async fn run(args: &Timing, folder: &Path, processes: &mut Processes)
 
 /// The mean time of one operation, and how well the classes are told apart.
 fn measure(check: &mut Check, measurements: usize) -> (f64, f64) {
-    let mut order = Order::new();
-    let mut once = |order: &mut Order| {
-        let (class, input) = (order.class(), order.input());
+    compare_classes(measurements, |class, input| {
         check.subject.prepare(class, input);
         let begin = Instant::now();
         for _ in 0..check.repetitions {
             check.subject.run();
         }
-        (class, begin.elapsed().as_nanos() as f64 / f64::from(check.repetitions))
+        begin.elapsed().as_nanos() as f64 / f64::from(check.repetitions)
+    })
+}
+
+/// As [`measure`], of the nanoseconds that `time` gives for a class and an input.
+fn compare_classes(measurements: usize, mut time: impl FnMut(usize, usize) -> f64) -> (f64, f64) {
+    let mut order = Order::new();
+    let mut once = || {
+        let class = order.class();
+        (class, time(class, order.input()))
     };
-    let calibration: Vec<f64> = (0..CALIBRATION).map(|_| once(&mut order).1).collect();
+    let calibration: Vec<f64> = (0..CALIBRATION).map(|_| once().1).collect();
     let mut cropped = Cropped::new(calibration);
     for _ in 0..measurements {
-        let (class, nanoseconds) = once(&mut order);
+        let (class, nanoseconds) = once();
         cropped.add(class, nanoseconds);
     }
     (cropped.mean(), cropped.t_max())
@@ -108,30 +115,21 @@ impl Order {
 
 #[cfg(test)]
 mod tests {
-    use std::hint::black_box;
-
-    use leaks::Subject;
-
     use super::*;
 
     #[test]
     fn classes_that_differ_are_told_apart_and_others_are_not() {
-        struct Work(usize, usize);
-        impl Subject for Work {
-            fn prepare(&mut self, class: usize, _: usize) {
-                self.1 = 300 + class * self.0;
-            }
-
-            fn run(&self) {
-                black_box((0..self.1).fold(1_u64, |sum, round| black_box(sum.wrapping_mul(3) ^ round as u64)));
-            }
-        }
-        let check = |slower: usize| {
-            let subject = Box::new(Work(slower, 0));
-            let mut check = Check { name: "", classes: ["", ""], is_control: true, repetitions: 1, subject };
-            measure(&mut check, 20_000).1
+        let t_max = |slower: usize| {
+            let mut calls = 0_usize;
+            let time = |class: usize, _| {
+                calls += 1;
+                // Noise, and now and then an interruption that would hide any difference of the means.
+                let noise = if calls.is_multiple_of(100) { 1_000_000 } else { calls * 37 % 101 };
+                (300 + class * slower + noise) as f64
+            };
+            compare_classes(20_000, time).1
         };
-        let (alike, different) = (check(0), check(60));
-        assert!(different > 10.0 && different > 2.0 * alike, "{alike}, {different}");
+        let (alike, different) = (t_max(0), t_max(20));
+        assert!(alike < 10.0 && different > 20.0, "{alike}, {different}");
     }
 }

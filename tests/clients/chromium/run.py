@@ -9,7 +9,6 @@ tests/acceptance runs it. Needs chromium and chromedriver (Debian: chromium-driv
 import json
 import os
 import re
-import socket
 import subprocess
 import sys
 import time
@@ -17,12 +16,6 @@ import urllib.request
 
 BINARY, ADDRESS, TOKEN = sys.argv[1:4]
 ENVIRONMENT = {**os.environ, "CONCLAVE_ADDR": ADDRESS, "CONCLAVE_TOKEN": TOKEN}
-
-
-def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
 
 
 def conclave(*arguments):
@@ -35,8 +28,8 @@ class Browser:
     """A session of WebDriver with an authenticator that has a PIN and keeps passkeys."""
 
     def __init__(self):
-        port = free_port()
-        self.driver = subprocess.Popen(["chromedriver", f"--port={port}"], stdout=subprocess.DEVNULL)
+        self.driver = subprocess.Popen(["chromedriver", "--port=0"], stdout=subprocess.PIPE, text=True)
+        port = next(found[1] for line in self.driver.stdout if (found := re.search(r"started successfully on port (\d+)", line)))
         self.url = f"http://127.0.0.1:{port}/session"
         options = {"args": ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"]}
         capabilities = {"alwaysMatch": {"browserName": "chrome", "goog:chromeOptions": options, "webauthn:virtualAuthenticators": True}}
