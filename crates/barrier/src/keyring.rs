@@ -324,11 +324,10 @@ impl Keyring {
 
     /// Checks the tag of what [`Keyring::prove`] made.
     pub(crate) fn check_proof(&self, proven: &Proven) -> Verdict {
-        match self.position(proven.key_version).map(|position| (position + 1 == self.proposals.len(), self.proposals.get(position))) {
-            None => Verdict::Forged,
-            Some((_, None)) => Verdict::NewerKey,
-            Some((by_newest, Some(key))) if key.verify(&proven.claim, &proven.tag) => Verdict::Genuine { by_newest },
-            Some((_, Some(_))) => Verdict::Forged,
+        match self.position(proven.key_version).map(|position| self.proposals.get(position)) {
+            Some(None) => Verdict::NewerKey,
+            Some(Some(key)) if key.verify(&proven.claim, &proven.tag) => Verdict::Genuine,
+            Some(Some(_)) | None => Verdict::Forged,
         }
     }
 

@@ -12,6 +12,8 @@ use tokio_util::sync::CancellationToken;
 use types::{FeatureLevel, FeatureLevels, NodeId, Revision};
 
 use crate::barrier::CommitError;
+use crate::keyring::Keyring;
+use crate::keys::Held;
 use crate::membership::Members;
 use crate::proposals::{plain_until, proof_key_write};
 use crate::records;
@@ -151,12 +153,17 @@ impl Members {
         let (expectation, write) = raft::raising(known, &record);
         let mut batch = storage::Batch { expectations: vec![expectation], writes: vec![write] };
         if to >= PROOF_LEVEL && ProofKey::of_table(&*table).map_err(CommitError::Table)?.is_none() {
-            let write = self.keys.with(|keyring| proof_key_write(keyring, plain_until(&self.raft))).ok_or(CommitError::Sealed)?;
+            let records = records::read(&*table).map_err(|error| CommitError::Indeterminate(error.to_string()))?;
+            let records = records.ok_or(RaiseError::NotInitialized)?;
+            // The table's keyring, not the one in use: right after a rekey this node may still have the one of before.
+            let open = |held: Held<'_>| Keyring::open(held.keyring_key, records.seals.cluster_id, &records.keyring).ok();
+            let keyring = self.keys.with_all(open).flatten().ok_or(CommitError::Sealed)?;
+            let write = proof_key_write(&keyring, plain_until(&self.raft));
             batch.expectations.push(storage::Expectation { key: write.key.clone(), revision: Revision::ABSENT });
             // Another keyring would have another key.
-            let records = records::read(&*table).map_err(|error| CommitError::Indeterminate(error.to_string()))?;
-            batch.expectations.extend(records.into_iter().flat_map(|records| records.expectations()));
-            batch.writes.push(write);
+            batch.expectations.extend(records.expectations());
+            // The same keyring, at a new revision: a rotation that was prepared before brings no proof key, and must be void.
+            batch.writes.extend([write, Write { key: records::keyring_key(), value: Some(records.keyring) }]);
         }
         let encoded = batch.encode().map_err(CommitError::from)?;
         self.raft.propose_from_reserve(encoded).await.map_err(commit_error)?;

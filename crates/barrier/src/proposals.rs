@@ -118,24 +118,26 @@ impl Barrier {
         sealed: &[u8],
         table: &dyn TableView,
     ) -> Result<Option<Write>, KeyringError> {
-        if !self.has_proofs() {
+        let before = ProofKey::of_table(table).ok().flatten();
+        // The table shows a raise of the level a moment before Raft tells of it.
+        if before.is_none() && !self.has_proofs() {
             return Ok(None);
         }
         let keyring = Keyring::open(keyring_key, cluster, sealed)?;
-        let before = ProofKey::of_table(table).ok().flatten();
         let plain_until = before.map_or_else(|| plain_until(&self.inner.raft), |(record, _)| record.plain_until);
         Ok(Some(proof_key_write(&keyring, plain_until)))
     }
 
-    /// Each time that this node opens: looks whether its log holds what came in while it was sealed and could not be checked.
+    /// Each time that this node opens, or gets the key of a rekeyed keyring: looks whether its log holds what it could not check until then.
     pub(crate) async fn check_log_when_open(&self) {
-        let mut open = self.watch_open();
+        let (mut open, mut behind) = (self.watch_open(), self.keys().watch_behind());
         loop {
             tokio::select! {
                 biased;
                 () = self.inner.stop.cancelled() => return,
                 waited = open.wait_for(|open| *open) => if waited.is_err() { return },
             }
+            let was_behind = *behind.borrow();
             if let Some(index) = self.inner.raft.find_forged().await {
                 self.inner.sealing_here.note();
                 self.inner.apply_observer.found_forged(index);
@@ -146,6 +148,7 @@ impl Barrier {
                 biased;
                 () = self.inner.stop.cancelled() => return,
                 waited = open.wait_for(|open| !*open) => if waited.is_err() { return },
+                waited = behind.wait_for(|behind| *behind != was_behind) => if waited.is_err() { return },
             }
         }
     }

@@ -13,7 +13,7 @@ use types::NodeId;
 
 use crate::check;
 use crate::codec::{self, CodecError};
-use crate::config::{Answer, TypeConfig};
+use crate::config::{Answer, LogId, TypeConfig};
 use crate::handle::Core;
 use crate::machine::blocking;
 use crate::proofs::Refused;
@@ -61,13 +61,25 @@ impl Inbound {
         E: std::fmt::Display + Send,
     {
         let core = Arc::clone(&self.core);
-        let decode = move |request: Result<peer::AppendRequest, E>| {
+        // The last entry that this stream has handed to Raft: it may not be in the log yet.
+        let mut handed_on = None;
+        let mut decode = move |request: Result<peer::AppendRequest, E>| {
             // Ends without an answer: the sender tries again.
             let request = request.ok()?;
             match codec::append_from_peer(request).and_then(|request| core.cluster.check_term(&request.vote).map(|()| request)) {
                 Ok(request) if !core.participation.takes(&request) || !core.data_folder.has_space_to_append(&request) => None,
-                Ok(request) if !core.is_proven(&request) => None,
-                Ok(request) => {
+                Ok(mut request) => {
+                    // A new leader probes with entries from anywhere in its log. They cannot be judged without those before them, which may
+                    // change the keys. Raft answers with a conflict.
+                    if request.prev_log_id != handed_on && !core.has_entry(request.prev_log_id.as_ref()) {
+                        request.entries.clear();
+                    }
+                    if !core.is_proven(&request) {
+                        return None;
+                    }
+                    if let Some(last) = request.entries.last() {
+                        handed_on = Some(last.log_id.clone());
+                    }
                     core.cluster.hear_leader();
                     core.participation.hear_leader();
                     Some(request)
@@ -251,6 +263,11 @@ impl Inbound {
 }
 
 impl Core {
+    /// Whether this node has applied an entry, or has it in its log. `None` stands before the first one.
+    fn has_entry(&self, id: Option<&LogId>) -> bool {
+        id.map(codec::position_of).is_none_or(|position| self.replica.is_in_log(position) || Some(position.index) <= self.cluster.applied())
+    }
+
     /// Whether this node may acknowledge a leader's request: every proposal in it comes from a member with the cluster's keys, as far as this node can
     /// check. If one does not, this node no longer follows that leader, so that the others elect another.
     fn is_proven(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {

@@ -9,7 +9,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use storage::proof::{Draft, Need, PROOF_KEY_KEY, ProofKey, Proven};
@@ -25,15 +25,14 @@ const WINDOW: u64 = 16_384;
 const REMEMBERED: u64 = 2 * WINDOW;
 /// How much of the log is read at the start to remember its ids, in bytes.
 const READ_BYTES_MAX: usize = 64 << 20;
+/// So many changes of the proof key that are not applied yet are remembered: the newest ones.
+const PENDING_MAX: usize = 256;
 
 /// What the keys of a node say of a proof.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// It was made by a node with the keys.
-    Genuine {
-        /// By the newest of them.
-        by_newest: bool,
-    },
+    Genuine,
     /// It was not.
     Forged,
     /// This node is sealed.
@@ -89,21 +88,53 @@ pub(crate) enum Refused {
 /// What this node knows of proofs, shared by those who propose, append and apply.
 pub(crate) struct Proofs {
     keys: Arc<dyn ProposalKeys>,
-    /// As the table has it, and the entry that wrote it.
-    record: RwLock<Option<(ProofKey, Index)>>,
+    records: RwLock<Records>,
     recent: Mutex<Recent>,
     /// Told apart from other nodes, and from earlier processes of this one.
     id_prefix: u64,
     id_next: AtomicU64,
     /// Entries up to this one may have been appended while this node had no key to look at them.
     unchecked_until: AtomicU64,
-    /// The newest entry appended that may bring another keyring.
-    keys_change_until: AtomicU64,
-    /// The newest entry that was applied here, as far as proofs go.
-    applied: AtomicU64,
     /// A leader that has sent a forged entry, and in which term.
     distrusted: Mutex<Option<(u64, NodeId)>>,
     refused: AtomicU64,
+}
+
+/// The record of the proof key, and what entries that are not applied yet would make of it.
+#[derive(Clone, Default)]
+struct Records {
+    /// As the table has it, and the entry that wrote it.
+    applied: Option<(ProofKey, Index)>,
+    /// Each may still turn out void, or be cut from the log. `None`: no proofs are asked for after it, as after a forced restore.
+    pending: VecDeque<(Index, Option<ProofKey>)>,
+}
+
+impl Records {
+    /// Every record that the table may hold when it comes to the entry at `index`.
+    fn possible_at(&self, index: Index) -> impl Iterator<Item = Option<&ProofKey>> {
+        let pending = self.pending.iter().filter(move |(at, _)| *at < index).map(|(_, record)| record.as_ref());
+        pending.chain([self.applied.as_ref().map(|(record, _)| record)])
+    }
+
+    /// Whether the entry at `index` may turn out to need no proof.
+    fn may_be_plain(&self, index: Index) -> bool {
+        self.possible_at(index).any(|record| record.is_none_or(|record| index <= record.plain_until))
+    }
+
+    /// Whether the keyring may have this version of its key when it comes to the entry at `index`.
+    fn may_have(&self, key_version: u32, index: Index) -> bool {
+        self.possible_at(index).flatten().any(|record| key_version <= record.key_version)
+    }
+
+    fn add_pending(&mut self, index: Index, record: Option<ProofKey>) {
+        let pending = (index, record);
+        if !self.pending.contains(&pending) {
+            self.pending.push_back(pending);
+        }
+        if self.pending.len() > PENDING_MAX {
+            self.pending.pop_front();
+        }
+    }
 }
 
 /// The proposals in the newest entries of the log.
@@ -129,6 +160,11 @@ impl Recent {
             self.under_way.remove(&id);
             self.remember(index, id);
         }
+        self.forget_old(index);
+    }
+
+    /// Forgets the ids of entries long before `index`, and the oldest of too many.
+    fn forget_old(&mut self, index: Index) {
         while let Some(&(oldest, id)) = self.order.front()
             && (oldest.0 + REMEMBERED < index.0 || self.order.len() as u64 > 2 * REMEMBERED)
         {
@@ -144,6 +180,7 @@ impl Recent {
         if self.entries.insert(id, index) != Some(index) {
             self.order.push_back((index, id));
         }
+        self.forget_old(self.last.unwrap_or_default());
     }
 
     /// Whether the leader may append it: it has not done so before.
@@ -177,13 +214,11 @@ impl Proofs {
         let last = log.bounds().last.map_or(0, |last| last.index.0);
         let proofs = Proofs {
             keys,
-            record: RwLock::new(None),
+            records: RwLock::default(),
             recent: Mutex::default(),
             id_prefix: hasher.finish(),
             id_next: AtomicU64::new(0),
             unchecked_until: AtomicU64::new(last),
-            keys_change_until: AtomicU64::new(last),
-            applied: AtomicU64::new(0),
             distrusted: Mutex::default(),
             refused: AtomicU64::new(0),
         };
@@ -196,22 +231,19 @@ impl Proofs {
     pub(crate) fn none() -> Arc<Proofs> {
         Arc::new(Proofs {
             keys: Arc::new(NoKeys),
-            record: RwLock::new(None),
+            records: RwLock::default(),
             recent: Mutex::default(),
             id_prefix: 0,
             id_next: AtomicU64::new(0),
             unchecked_until: AtomicU64::new(0),
-            keys_change_until: AtomicU64::new(0),
-            applied: AtomicU64::new(0),
             distrusted: Mutex::default(),
             refused: AtomicU64::new(0),
         })
     }
 
-    /// Reads the ids of the newest entries of the log.
+    /// Takes notice of the newest entries of the log.
     fn remember(&self, log: &Log, last: u64) {
         let mut next = last.saturating_sub(REMEMBERED);
-        let mut recent = self.recent();
         while next <= last {
             let entries = match log.read(Index(next)..Index(last + 1), READ_BYTES_MAX / 16) {
                 Ok(entries) => entries,
@@ -222,7 +254,7 @@ impl Proofs {
             for entry in entries {
                 let index = entry.position.index;
                 let batch = codec::decode_entry(entry.position, entry.payload).ok().and_then(codec::batch_of);
-                recent.append(index, batch.as_ref().and_then(id_of));
+                self.appended(index, batch.as_ref());
             }
             next = newest + 1;
         }
@@ -232,12 +264,20 @@ impl Proofs {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn records(&self) -> RwLockReadGuard<'_, Records> {
+        self.records.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn records_mut(&self) -> RwLockWriteGuard<'_, Records> {
+        self.records.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn record(&self) -> Option<(ProofKey, Index)> {
-        self.record.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.records().applied.clone()
     }
 
     pub(crate) fn is_asked_for(&self) -> bool {
-        self.record.read().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.records().applied.is_some()
     }
 
     /// How many proposals and entries were refused here for want of a proof.
@@ -257,7 +297,8 @@ impl Proofs {
     /// Whether this node, which leads, may append a member's proposal. If so, [`Proofs::ended`] is called when that has come to its end.
     pub(crate) fn begin(&self, proposed: &Bytes, change: &Change) -> Result<Option<u128>, Refused> {
         let need = Need::of(change);
-        if need == Need::Nothing {
+        // Followers look at every proof that there is, needed or not.
+        if need == Need::Nothing && !Proven::is_one(proposed) {
             return Ok(None);
         }
         let Some((record, written)) = self.record() else { return Ok(None) };
@@ -278,8 +319,8 @@ impl Proofs {
         let is_signed = || proven.signature.is_some() && self.keys.check_signature(&record.public_key, &proven);
         match self.keys.check(&proven) {
             Verdict::Forged => return Err(plain),
-            Verdict::Genuine { by_newest } => {
-                if !by_newest && last.0 > written.0 + WINDOW {
+            Verdict::Genuine => {
+                if proven.key_version < record.key_version && last.0 > written.0 + WINDOW {
                     return Err(Refused::Unproven);
                 }
                 if need == Need::Signature && !is_signed() {
@@ -288,9 +329,7 @@ impl Proofs {
             }
             Verdict::Sealed | Verdict::NewerKey if proven.signature.is_none() => return Err(Refused::NeedsSignature),
             // A member may have applied a new keyring before this leader.
-            Verdict::NewerKey if self.applied.load(Ordering::Acquire) < self.keys_change_until.load(Ordering::Acquire) => {
-                return Err(Refused::Stale);
-            }
+            Verdict::NewerKey if self.records().may_have(proven.key_version, Index(last.0 + 1)) => return Err(Refused::Stale),
             Verdict::Sealed | Verdict::NewerKey if !is_signed() => return Err(Refused::Unproven),
             Verdict::Sealed | Verdict::NewerKey => {}
         }
@@ -328,45 +367,52 @@ impl Proofs {
     }
 
     /// Whether this node, which follows, may acknowledge an entry. `applied`: the newest entry that it has applied.
+    ///
+    /// What it takes without having checked the tag is looked at again when it is applied.
     pub(crate) fn takes(&self, index: Index, batch: &Bytes, applied: Option<Index>) -> bool {
-        let Some((record, written)) = self.record() else { return true };
         if applied.is_some_and(|applied| index <= applied) {
             return true;
         }
-        if index <= record.plain_until {
-            // It needs no proof, but may change the keys for what follows in the same message.
-            Proven::decode(batch).iter().for_each(|proven| self.note_change_of_keys(index, proven));
-            return true;
-        }
-        // What is in the log and not applied yet may bring another key, or end the proofs, as a forced restore does until its keys have come.
-        let may_change_before = applied.unwrap_or_default().0 < self.keys_change_until.load(Ordering::Acquire);
-        let Ok(proven) = Proven::decode(batch) else {
-            if may_change_before {
-                self.unchecked_until.fetch_max(index.0, Ordering::AcqRel);
-            }
-            return may_change_before || Change::decode(batch).is_ok_and(|change| Need::of(&change) == Need::Nothing);
+        // Read before the keys, which apply changes after it: so it knows of every key that they have.
+        let records = self.records().clone();
+        let proven = Proven::decode(batch).ok();
+        let take_unchecked = || {
+            self.unchecked_until.fetch_max(index.0, Ordering::AcqRel);
+            true
         };
-        let is_genuine = match self.keys.check(&proven) {
-            Verdict::Forged => false,
-            Verdict::Genuine { by_newest } => by_newest || index.0 <= written.0 + REMEMBERED,
-            verdict @ (Verdict::Sealed | Verdict::NewerKey) => {
-                self.unchecked_until.fetch_max(index.0, Ordering::AcqRel);
-                verdict == Verdict::Sealed || may_change_before
-            }
+        let is_taken = match (records.applied.as_ref().filter(|(record, _)| index > record.plain_until), &proven) {
+            (None, _) => take_unchecked(),
+            (Some(_), None) if records.may_be_plain(index) => take_unchecked(),
+            (Some(_), None) => Change::decode(batch).is_ok_and(|change| Need::of(&change) == Need::Nothing),
+            (Some(_), Some(proven)) if self.recent().is_repeated(proven, index) => false,
+            (Some((record, written)), Some(proven)) => match self.keys.check(proven) {
+                Verdict::Genuine => proven.key_version >= record.key_version || index.0 <= written.0 + REMEMBERED,
+                Verdict::Sealed => take_unchecked(),
+                Verdict::NewerKey if records.may_have(proven.key_version, index) => take_unchecked(),
+                // After a forced restore, a version names a key of another keyring.
+                Verdict::NewerKey | Verdict::Forged => records.may_be_plain(index) && take_unchecked(),
+            },
         };
-        if !is_genuine || self.recent().is_repeated(&proven, index) {
-            return false;
+        if let Some(proven) = proven.filter(|_| is_taken) {
+            // At once: what follows in the same message is judged by it.
+            self.note_change_of_keys(index, &proven);
+            self.recent().remember(index, proven.id);
         }
-        // At once: what follows in the same message is judged by it.
-        self.note_change_of_keys(index, &proven);
-        self.recent().remember(index, proven.id);
-        true
+        is_taken
     }
 
+    /// Remembers which record of the proof key an entry would leave, if it changes that and may do so.
+    ///
+    /// Entries without a signature change it only where no proofs are asked for, and then everything after them is taken anyway.
     fn note_change_of_keys(&self, index: Index, proven: &Proven) {
-        // What changes the keyring is signed.
-        if proven.signature.is_some() {
-            self.keys_change_until.fetch_max(index.0, Ordering::AcqRel);
+        if proven.signature.is_none() || is_over(proven, index) {
+            return;
+        }
+        let Some(next) = Change::decode(&proven.change).ok().and_then(|change| record_after(writes_of(&change))) else { return };
+        let is_signed_by = |record: Option<&ProofKey>| record.is_none_or(|record| self.keys.check_signature(&record.public_key, proven));
+        let records = self.records().clone();
+        if records.possible_at(index).any(is_signed_by) {
+            self.records_mut().add_pending(index, next);
         }
     }
 
@@ -399,13 +445,9 @@ impl Proofs {
         if Need::of(change) != Need::Signature {
             return true;
         }
-        let writes = match change {
-            Change::Batch(batch) | Change::Adopt(Adoption { batch, .. }) => &batch.writes[..],
-            Change::Blank | Change::Membership(_) => &[],
-        };
         let is_broken =
             |write: &Write| write.key == PROOF_KEY_KEY && write.value.as_ref().is_some_and(|value| ProofKey::decode(value).is_err());
-        if writes.iter().any(is_broken) {
+        if writes_of(change).iter().any(is_broken) {
             return false;
         }
         let Some((record, _)) = self.record() else { return true };
@@ -425,11 +467,12 @@ impl Proofs {
 
     /// Whether an entry has a tag that cannot be right.
     fn is_forged(&self, index: Index, batch: &Bytes) -> bool {
-        if self.record().is_none_or(|(record, _)| index <= record.plain_until) {
-            return false;
-        }
-        match Proven::decode(batch) {
-            Ok(proven) => self.keys.check(&proven) == Verdict::Forged,
+        let checked = Proven::decode(batch).map(|proven| (self.keys.check(&proven), proven.key_version));
+        // Read after the keys, which apply changes after it: so it is not older than they are.
+        let Some((record, _)) = self.record().filter(|(record, _)| index > record.plain_until) else { return false };
+        match checked {
+            // Every keyring before the entry is applied, so a newer key than the record's was never made.
+            Ok((verdict, key_version)) => verdict == Verdict::Forged || (verdict == Verdict::NewerKey && key_version > record.key_version),
             Err(_) => Change::decode(batch).is_ok_and(|change| Need::of(&change) == Need::Tag),
         }
     }
@@ -454,22 +497,38 @@ impl Proofs {
 
     /// Takes notice of a batch that was applied.
     pub(crate) fn applied(&self, index: Index, batch: &Batch) {
-        self.applied.fetch_max(index.0, Ordering::AcqRel);
-        let Some(write) = batch.writes.iter().rev().find(|write| write.key == PROOF_KEY_KEY) else { return };
-        let record = write.value.as_ref().and_then(|value| ProofKey::decode(value).ok());
-        self.set(record.map(|record| (record, index)));
+        match record_after(&batch.writes) {
+            Some(record) => self.set(record.map(|record| (record, index)), index),
+            None if self.records().pending.is_empty() => {}
+            None => self.records_mut().pending.retain(|(at, _)| *at > index),
+        }
     }
 
     /// Takes notice of a table that was replaced, or that is there at the start.
     pub(crate) fn replaced(&self, table: &dyn TableView) -> Result<(), storage::table::ReadError> {
-        self.set(ProofKey::of_table(table)?);
-        self.applied.fetch_max(table.index()?.unwrap_or_default().0, Ordering::AcqRel);
+        self.set(ProofKey::of_table(table)?, table.index()?.unwrap_or_default());
         Ok(())
     }
 
-    fn set(&self, record: Option<(ProofKey, Index)>) {
-        *self.record.write().unwrap_or_else(PoisonError::into_inner) = record;
+    /// The table has applied all up to `applied`, and holds this record.
+    fn set(&self, record: Option<(ProofKey, Index)>, applied: Index) {
+        let mut records = self.records_mut();
+        records.applied = record;
+        records.pending.retain(|(at, _)| *at > applied);
     }
+}
+
+fn writes_of(change: &Change) -> &[Write] {
+    match change {
+        Change::Batch(batch) | Change::Adopt(Adoption { batch, .. }) => &batch.writes,
+        Change::Blank | Change::Membership(_) => &[],
+    }
+}
+
+/// The record of the proof key after these writes, if they write or remove it.
+fn record_after(writes: &[Write]) -> Option<Option<ProofKey>> {
+    let write = writes.iter().rev().find(|write| write.key == PROOF_KEY_KEY)?;
+    Some(write.value.as_ref().and_then(|value| ProofKey::decode(value).ok()))
 }
 
 /// What a proof of a request is for. No change of the table begins so.
@@ -477,10 +536,6 @@ fn request_to(to: &NodeId, request: &[u8]) -> Bytes {
     let id = to.as_str().as_bytes();
     let length = u32::try_from(id.len()).expect("node ids are short");
     [&[u8::MAX][..], &length.to_le_bytes(), id, request].concat().into()
-}
-
-fn id_of(batch: &Bytes) -> Option<u128> {
-    if Proven::is_one(batch) { Proven::decode(batch).ok().map(|proven| proven.id) } else { None }
 }
 
 #[cfg(test)]
@@ -492,7 +547,7 @@ mod tests {
 
     use super::*;
 
-    /// A tag is the key's version over and over, a signature the public key twice.
+    /// A tag is the key's version over and over, and so are a public key and a signature.
     #[derive(Default)]
     struct Keys {
         newest: AtomicU64,
@@ -500,13 +555,11 @@ mod tests {
         found: AtomicU64,
     }
 
-    const PUBLIC: [u8; 32] = [9; 32];
-
     impl ProposalKeys for Keys {
         fn prove(&self, draft: Draft<'_>, signed: bool) -> Option<Bytes> {
             let version = self.newest.load(Ordering::Relaxed);
             let tag = [u8::try_from(version).unwrap(); 32];
-            let sign = signed.then_some(|_: &[u8]| [9; 64]);
+            let sign = signed.then_some(|_: &[u8]| [tag[0]; 64]);
             (!self.is_sealed.load(Ordering::Relaxed)).then(|| draft.prove(u32::try_from(version).unwrap(), |_| tag, sign))
         }
 
@@ -515,13 +568,13 @@ mod tests {
             match u64::from(proven.key_version) {
                 _ if self.is_sealed.load(Ordering::Relaxed) => Verdict::Sealed,
                 version if version > newest => Verdict::NewerKey,
-                version if proven.tag == [u8::try_from(version).unwrap(); 32] => Verdict::Genuine { by_newest: version == newest },
+                version if proven.tag == [u8::try_from(version).unwrap(); 32] => Verdict::Genuine,
                 _ => Verdict::Forged,
             }
         }
 
         fn check_signature(&self, public_key: &[u8; 32], proven: &Proven) -> bool {
-            *public_key == PUBLIC && proven.signature == Some([9; 64])
+            proven.signature == Some([public_key[0]; 64])
         }
 
         fn found_forged(&self, index: Index) {
@@ -539,10 +592,30 @@ mod tests {
         let keys = Arc::new(Keys { newest: AtomicU64::new(1), ..Keys::default() });
         let (log, _) = Log::open(Arc::new(MemoryDisk::new()), Path::new("/log"), LogOptions::default()).unwrap();
         let proofs = Proofs::new(Arc::clone(&keys) as Arc<dyn ProposalKeys>, &NodeId::parse(id).unwrap(), Timestamp(1), &log);
-        let record = ProofKey { key_version: 1, public_key: PUBLIC, plain_until: Index(20) };
-        proofs.set(Some((record, Index(10))));
+        proofs.set(Some((record(1), Index(10))), Index(10));
         proofs.appended(Index(10), None);
         Node { keys, proofs }
+    }
+
+    fn record(key_version: u8) -> ProofKey {
+        ProofKey { key_version: key_version.into(), public_key: [key_version; 32], plain_until: Index(20) }
+    }
+
+    fn rotation(key_version: u8) -> Change {
+        let write = Write { key: Bytes::from_static(PROOF_KEY_KEY), value: Some(record(key_version).encode()) };
+        Change::Batch(Batch { expectations: vec![], writes: vec![write] })
+    }
+
+    /// What somebody without the keys can make.
+    fn forgery(change: &Change, key_version: u32) -> Bytes {
+        let draft = Draft { id: key_version.into(), anchor: Index(15), change: &encoded(change) };
+        draft.prove(key_version, |_| [0xff; 32], Some(|_: &[u8]| [0xff; 64]))
+    }
+
+    /// The same proposal with a signature that anybody can make: the tag is not over it.
+    fn with_wrong_signature(proposal: &Bytes) -> Bytes {
+        let Proven { id, anchor, change, key_version, tag, .. } = Proven::decode(proposal).unwrap();
+        Draft { id, anchor, change: &change }.prove(key_version, |_| tag, Some(|_: &[u8]| [0xff; 64]))
     }
 
     fn change(key: &'static [u8]) -> Change {
@@ -601,7 +674,7 @@ mod tests {
         let (follower, member) = (node("n1"), node("n2"));
         let (secret, applied) = (change(b"\x01name"), Some(Index(19)));
         assert!(!follower.proofs.takes(Index(21), &encoded(&secret), applied), "while no change of keys waits");
-        assert!(follower.proofs.takes(Index(20), &proven(&member, &secret, 15, true), applied));
+        assert!(follower.proofs.takes(Index(20), &proven(&member, &change(PROOF_KEY_KEY), 15, true), applied));
         assert!(follower.proofs.takes(Index(21), &encoded(&secret), applied));
     }
 
@@ -625,6 +698,7 @@ mod tests {
         let (leader, member) = (node("n1"), node("n2"));
         let secret = change(b"\x01name");
         leader.keys.newest.store(2, Ordering::Relaxed);
+        leader.proofs.set(Some((record(2), Index(10))), Index(10));
         assert!(leader.proofs.begin(&proven(&member, &secret, 15, false), &secret).is_ok());
         for index in 11..WINDOW + 20 {
             leader.proofs.appended(Index(index), None);
@@ -642,7 +716,7 @@ mod tests {
         leader.proofs.applied(Index(12), &Batch::default());
         member.keys.newest.store(2, Ordering::Relaxed);
         let proposal = proven(&member, &secret, 11, true);
-        leader.proofs.appended(Index(13), Some(&proven(&node("n3"), &change(b"\0keyring"), 11, true)));
+        leader.proofs.appended(Index(13), Some(&proven(&node("n3"), &rotation(2), 11, true)));
         assert_eq!(leader.proofs.begin(&proposal, &secret), Err(Refused::Stale));
         assert_eq!(leader.proofs.refused(), 0);
     }
@@ -661,7 +735,7 @@ mod tests {
         assert!(!takes(16 + REMEMBERED, &proven(&member, &secret, 15, false)), "kept for later");
 
         // A key that the follower has not got: only after an entry that may bring it.
-        let rotation = proven(&member, &change(b"\0keyring"), 15, true);
+        let rotation = proven(&member, &rotation(2), 15, true);
         member.keys.newest.store(2, Ordering::Relaxed);
         assert!(!takes(24, &proven(&member, &secret, 15, false)));
         assert!(takes(24, &rotation));
@@ -684,7 +758,7 @@ mod tests {
         assert!(takes(31, &plain), "it may be right");
         follower.proofs.look_again(Index(31), &plain);
         assert_eq!(follower.keys.found.load(Ordering::Relaxed), 31, "proofs are asked for still");
-        follower.proofs.set(None);
+        follower.proofs.set(None, Index(30));
         follower.keys.found.store(0, Ordering::Relaxed);
         follower.proofs.look_again(Index(31), &plain);
         assert_eq!(follower.keys.found.load(Ordering::Relaxed), 0);
@@ -701,6 +775,75 @@ mod tests {
         follower.keys.is_sealed.store(false, Ordering::Relaxed);
         follower.proofs.look_again(Index(30), &forged);
         assert_eq!(follower.keys.found.load(Ordering::Relaxed), 30);
+    }
+
+    #[test]
+    fn a_key_that_was_never_made_is_found_once_there_are_keys() {
+        let (follower, forged) = (node("n1"), forgery(&change(b"\x01name"), u32::MAX));
+        follower.keys.is_sealed.store(true, Ordering::Relaxed);
+        assert!(follower.proofs.takes(Index(30), &forged, Some(Index(10))));
+        follower.keys.is_sealed.store(false, Ordering::Relaxed);
+        follower.proofs.look_again(Index(30), &forged);
+        assert_eq!(follower.keys.found.load(Ordering::Relaxed), 30);
+    }
+
+    #[test]
+    fn only_a_signed_change_of_the_keys_lets_a_follower_take_what_it_cannot_check() {
+        let (member, secret) = (node("n2"), change(b"\x01name"));
+        for (what, index, before) in [
+            ("a signed write of something else", 30, proven(&member, &change(b"\0seals"), 15, true)),
+            ("a signature that was added", 30, with_wrong_signature(&proven(&member, &secret, 15, false))),
+            ("a signature that was replaced", 30, with_wrong_signature(&proven(&member, &change(PROOF_KEY_KEY), 15, true))),
+            ("an entry that needs no proof", 20, forgery(&change(PROOF_KEY_KEY), 1)),
+            ("a rotation to another key", 30, proven(&member, &rotation(2), 15, true)),
+            ("the end of the proofs, but later", 32, proven(&member, &change(PROOF_KEY_KEY), 15, true)),
+        ] {
+            let follower = node("n1");
+            assert!(follower.proofs.takes(Index(index), &before, Some(Index(10))), "{what}");
+            follower.proofs.appended(Index(index), Some(&before));
+            for forged in [encoded(&secret), forgery(&secret, 3), forgery(&secret, u32::MAX)] {
+                assert!(!follower.proofs.takes(Index(31), &forged, Some(Index(10))), "after {what}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_follower_takes_one_rotation_after_another_before_it_has_applied_any() {
+        let (follower, member) = (node("n1"), node("n2"));
+        let takes = |index: u64, change: &Change| follower.proofs.takes(Index(index), &proven(&member, change, 25, false), Some(Index(29)));
+        for version in 2..6 {
+            assert!(takes(30 + 2 * u64::from(version), &rotation(version)));
+            member.keys.newest.store(version.into(), Ordering::Relaxed);
+            assert!(takes(31 + 2 * u64::from(version), &change(b"\x01name")));
+        }
+        // They were all void.
+        follower.proofs.applied(Index(50), &Batch::default());
+        assert!(!takes(51, &change(b"\x01name")));
+    }
+
+    #[test]
+    fn a_follower_takes_what_has_the_version_of_its_own_key_after_a_forced_restore() {
+        let (follower, member) = (node("n1"), node("n2"));
+        let of_other_keyring = forgery(&change(b"\x01name"), 1);
+        assert!(!follower.proofs.takes(Index(31), &of_other_keyring, Some(Index(29))));
+        assert!(follower.proofs.takes(Index(30), &proven(&member, &change(PROOF_KEY_KEY), 25, true), Some(Index(29))));
+        assert!(follower.proofs.takes(Index(31), &of_other_keyring, Some(Index(29))));
+    }
+
+    /// A sealed node cannot tell them from real ones, and Raft need not append them.
+    #[test]
+    fn made_up_ids_are_not_remembered_without_bound() {
+        let mut recent = Recent::default();
+        (0..3 * REMEMBERED).for_each(|id| recent.remember(Index(30), id.into()));
+        assert_eq!((recent.order.len() as u64, recent.entries.len() as u64), (2 * REMEMBERED, 2 * REMEMBERED));
+    }
+
+    /// Its followers would take the leader for the forger.
+    #[test]
+    fn a_leader_appends_no_wrong_proof_of_what_needs_none() {
+        let (leader, nothing) = (node("n1"), Change::Batch(Batch::default()));
+        leader.proofs.appended(Index(21), None);
+        assert_eq!(leader.proofs.begin(&forgery(&nothing, 1), &nothing), Err(Refused::Unproven));
     }
 
     #[test]
@@ -724,7 +867,7 @@ mod tests {
                 assert_eq!(node.proofs.permits(Index(index), &batch, change), permitted, "{index} {change:?}");
             }
         }
-        open.proofs.set(None);
+        open.proofs.set(None, Index(29));
         assert!(open.proofs.permits(Index(30), &encoded(&seals), &seals), "before the cluster asks for proofs");
     }
 }

@@ -48,6 +48,10 @@ impl Replica {
         self.log.stats()
     }
 
+    pub(crate) fn is_in_log(&self, position: Position) -> bool {
+        self.log.position(position.index) == Some(position)
+    }
+
     /// The newest entry that is kept in any form.
     pub(crate) fn last(&self) -> Option<Position> {
         let bounds = self.log.bounds();

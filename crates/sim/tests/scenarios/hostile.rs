@@ -17,6 +17,7 @@ use sim::dice::Dice;
 use sim::disk::Honesty;
 use sim::network::SimPeers;
 use sim::trace::{Shown, Trace};
+use storage::proof::Draft;
 use storage::{Batch, Write};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -52,6 +53,12 @@ fn removal_of_keys() -> Bytes {
     batch(RECORDS.iter().map(|key| Write { key: Bytes::from_static(key), value: None }).collect())
 }
 
+/// A change with a proof that anybody can make, for the entry after the last one of a node.
+fn forgery(cluster: &Cluster, at: usize, change: &[u8], key_version: u32) -> Bytes {
+    let anchor = cluster.nodes[at].life().expect("it runs").raft.gauges().last.expect("there is a log");
+    Draft { id: 1, anchor, change }.prove(key_version, |_| [0; 32], Some(|_: &[u8]| [0; 64]))
+}
+
 fn is_whole(cluster: &Cluster, at: usize) -> bool {
     let table = cluster.nodes[at].life().expect("it runs").table().expect("it can be read");
     RECORDS.iter().all(|key| table.get(key).expect("it can be read").is_some())
@@ -77,10 +84,17 @@ async fn propose(cluster: &Cluster, thief: usize, batches: Vec<Bytes>) -> Vec<pe
     answered.outcomes.into_iter().map(|outcome| outcome.outcome.expect("one for each")).collect()
 }
 
+/// Fills the first entries of a new cluster, which need no proof.
+async fn pass_entries_without_proof(cluster: &Cluster) {
+    propose(cluster, (leader(cluster).await + 1) % 3, vec![batch(vec![]); 20]).await;
+    sleep(Duration::from_secs(1)).await;
+}
+
 /// A non-voter that joined by a token, and a voter whose key files were taken while it was sealed, have the same to show: a certificate.
 #[test]
 fn a_member_without_keys_proposes_nothing_to_an_open_cluster() {
     with_cluster(401, async |cluster| {
+        pass_entries_without_proof(cluster).await;
         let thief = (leader(cluster).await + 1) % 3;
         let old: Vec<Write> = {
             let table = cluster.nodes[thief].life().expect("it runs").table().expect("it can be read");
@@ -103,11 +117,12 @@ fn a_member_without_keys_proposes_nothing_to_an_open_cluster() {
             key: Bytes::from_static(b"\0epoch"),
             value: Some(stored::SealEpoch { epoch: 99, writes_wait: false }.encode_to_vec().into()),
         };
-        let outcomes = propose(cluster, thief, vec![removal_of_keys(), batch(old), batch(vec![epoch]), batch(vec![])]).await;
-        for outcome in &outcomes[..3] {
+        let wrong_proof = forgery(cluster, thief, &batch(vec![]), 1);
+        let outcomes = propose(cluster, thief, vec![removal_of_keys(), batch(old), batch(vec![epoch]), wrong_proof, batch(vec![])]).await;
+        for outcome in &outcomes[..4] {
             assert!(matches!(outcome, peer::propose_outcome::Outcome::Unproven(peer::Unproven { needs_signature: false })));
         }
-        assert!(matches!(outcomes[3], peer::propose_outcome::Outcome::Applied(_)), "what changes nothing takes no proof");
+        assert!(matches!(outcomes[4], peer::propose_outcome::Outcome::Applied(_)), "what changes nothing takes no proof");
         assert!(!cluster.nodes[leader(cluster).await].life().expect("it runs").barrier.is_sealed(), "the cluster was sealed");
         cluster.heal().await.expect("it serves as before");
         assert_eq!(cluster.witness.violation(), None);
@@ -193,6 +208,57 @@ fn a_sealed_leader_changes_no_record_by_which_the_cluster_is_opened() {
             assert!(is_whole(cluster, to));
         }
         cluster.heal().await.expect("the shares open it");
+    });
+}
+
+#[test]
+fn a_node_that_opens_finds_a_forgery_that_it_took_while_sealed() {
+    for key_version in [1, u32::MAX] {
+        with_cluster(409, async |cluster| {
+            pass_entries_without_proof(cluster).await;
+            for at in 0..3 {
+                cluster.crash(at).await.expect("it ran");
+            }
+            for at in 0..3 {
+                cluster.restart(at).await.expect("it starts, sealed");
+            }
+            let thief = leader(cluster).await;
+            sleep(Duration::from_secs(1)).await;
+            cluster.crash(thief).await.expect("it ran");
+            let to = (thief + 1) % 3;
+            let removal = batch(vec![Write { key: Bytes::from_static(b"\x01x"), value: None }]);
+            assert!(append_as_leader(cluster, thief, to, forgery(cluster, to, &removal, key_version)).await, "it cannot tell");
+            cluster.unseal_within(MAX).await;
+            sleep(Duration::from_secs(1)).await;
+            let life = cluster.nodes[to].life().expect("it runs");
+            assert!(life.raft.gauges().unproven >= 1, "key {key_version}: the operator is told");
+            assert!(life.barrier.is_sealed(), "key {key_version}");
+        });
+    }
+}
+
+/// The new leader probes from the middle of its log, with entries under a key that the follower has not heard of.
+#[test]
+fn a_follower_that_has_missed_a_rotation_does_not_take_a_new_leader_for_a_forger() {
+    with_cluster(410, async |cluster| {
+        pass_entries_without_proof(cluster).await;
+        let first = leader(cluster).await;
+        let (second, away) = ((first + 1) % 3, (first + 2) % 3);
+        for other in [first, second] {
+            cluster.network.cut(&cluster.nodes[away].id, &cluster.nodes[other].id);
+            cluster.network.cut(&cluster.nodes[other].id, &cluster.nodes[away].id);
+        }
+        let life = cluster.nodes[first].life().expect("it runs");
+        life.barrier.rotate("a test").await.expect("a majority is there");
+        for _ in 0..200 {
+            let removal = batch(vec![Write { key: Bytes::from_static(b"\x01x"), value: None }]);
+            life.raft.propose(removal).await.expect("a majority is there");
+        }
+        life.raft.step_down(&raft::Heirs::default()).await.expect("the other one takes over");
+        cluster.network.heal();
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(cluster.nodes[away].life().expect("it runs").raft.gauges().unproven, 0);
+        cluster.check_convergence().await.expect("it catches up");
     });
 }
 

@@ -91,6 +91,30 @@ fn a_cluster_is_upgraded_node_by_node_and_then_nobody_can_go_back() {
     });
 }
 
+/// Else the proof key would be that of the keyring before, and nothing could be signed any more.
+#[test]
+fn a_rotation_at_the_moment_when_proofs_begin_leaves_keys_that_can_be_rotated() {
+    const WITH_PROOFS: FeatureLevels = FeatureLevels { min: FIRST, max: storage::feature_level::PROOF_LEVEL };
+    for delay_ms in 0..12 {
+        simulated(async {
+            let mut cluster = old_cluster(180 + delay_ms).await;
+            for at in 0..3 {
+                upgrade(&mut cluster, at, WITH_PROOFS, None).await;
+            }
+            let barrier = |at: usize| cluster.nodes[at].life().expect("it runs").barrier.clone();
+            let (raising, rotating) = (barrier(0), barrier(1));
+            let rotate = async {
+                sleep(Duration::from_millis(delay_ms)).await;
+                rotating.rotate("a test").await
+            };
+            // One of them may be void.
+            drop(tokio::join!(raising.raise_level(None), rotate));
+            assert_eq!(raising.raise_level(None).await.expect("every member knows it"), WITH_PROOFS.max);
+            rotating.rotate("a test").await.unwrap_or_else(|error| panic!("after {delay_ms} ms: {error:?}"));
+        });
+    }
+}
+
 #[test]
 fn the_level_rises_by_itself_once_every_member_has_known_it_for_long_enough() {
     const AFTER: Option<Duration> = Some(Duration::from_secs(20));
