@@ -36,6 +36,12 @@ test('three share holders unseal a new cluster', async ({ start, visit }) => {
   await expect(operator.getByRole('heading', { name: 'This node is sealed' })).toBeVisible();
 
   const ann = await visit(first, '');
+  // The last digit has three bits that belong to no byte: the next higher digit differs in those only.
+  const higher: Record<string, string> = { 0: '1', 8: '9', G: 'H', R: 'S' };
+  await ann.getByLabel('Your share').fill(shares[0]!.replace(/.$/, (digit) => higher[digit.toUpperCase()]!));
+  await ann.getByRole('button', { name: 'Enter share' }).click();
+  await expect(ann.getByText('A character is wrong in group 16')).toBeVisible();
+  await ann.reload();
   // The second-to-last digit holds only checksum bits, so changing it always makes the share invalid.
   const mistyped = shares[0]!.replace(/.(?=.$)/, (digit) => (digit.toUpperCase() === 'Z' ? 'Y' : 'Z'));
   await ann.getByLabel('Your share').fill(mistyped);

@@ -49,6 +49,8 @@ export interface Options {
   token?: string;
   /** The answer has values of secrets: numbers stay as they were written. They are for `JSON.stringify`, not to calculate with. */
   isExact?: boolean;
+  /** The request goes on when the tab is closed. */
+  keepalive?: boolean;
 }
 
 /** What is wrong with a path. Browsers resolve `..`, which would open another path. */
@@ -100,6 +102,7 @@ export async function send(method: Method, path: string, options: Options = {}):
       body: options.body === undefined ? null : JSON.stringify(options.body),
       cache: 'no-store',
       credentials: 'same-origin',
+      keepalive: options.keepalive ?? false,
       redirect: 'error',
       signal: options.signal ?? null,
     });

@@ -131,7 +131,7 @@ async function endSession(): Promise<void> {
   const headers = sessionHeaders();
   const within = localStorage.getItem(REVOCABLE);
   // Sent before the key is removed.
-  const revoked = within === null ? undefined : request('POST', 'auth/token/revoke-self', { namespace: within }).catch(() => undefined);
+  const revoked = within === null ? undefined : request('POST', 'auth/token/revoke-self', { namespace: within, keepalive: true }).catch(() => undefined);
   for (const name of Object.keys(localStorage)) if (!KEPT.includes(name)) localStorage.removeItem(name);
   forget();
   await revoked;

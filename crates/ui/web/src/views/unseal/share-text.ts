@@ -72,7 +72,8 @@ function bytesOf(values: number[], base: number): Uint8Array<ArrayBuffer> {
 
 async function isShare(values: number[], base: number): Promise<boolean> {
   const bytes = bytesOf(values, base);
-  if (bytes[0] !== VERSION) return false;
+  const spareBits = values.length * Math.log2(base) - 8 * BYTES;
+  if (bytes[0] !== VERSION || (values.at(-1) ?? 0) % 2 ** spareBits !== 0) return false;
   const label = new TextEncoder().encode('conclave share checksum v1');
   const hash = new Uint8Array(await crypto.subtle.digest('SHA-256', new Uint8Array([...label, ...bytes.slice(0, CHECKSUM_AT)])));
   return hash[0] === bytes[CHECKSUM_AT] && hash[1] === bytes[CHECKSUM_AT + 1];
