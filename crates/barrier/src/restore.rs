@@ -383,25 +383,18 @@ impl Barrier {
         cancel: &CancellationToken,
     ) -> Result<(Revision, Staged), RestoreError> {
         let mut revision = self.begin_staging(header).await?;
-        let mut staged = Staged::default();
-        // One piece ahead: the disk is read while the last piece is replicated. The thread waits for nobody.
+        // One piece ahead: it is read and hashed while the last piece is replicated. The thread waits for nobody.
         let read_ahead = |mut cutter: Cutter| self.run_blocking(move || (cutter.next(), cutter));
-        let mut reading = read_ahead(Cutter { records: state.records()?, taken: 0, stream: BytesMut::new() });
+        let mut reading = read_ahead(Cutter { records: state.records()?, taken: 0, stream: BytesMut::new(), staged: Staged::default() });
         loop {
             let (piece, rest) = reading.await.expect("reading a snapshot does not panic, and is not cancelled");
-            let piece = piece?;
-            if piece.is_empty() {
-                return Ok((revision, staged));
-            }
+            let Some(piece) = piece? else { return Ok((revision, rest.staged)) };
             if cancel.is_cancelled() {
                 return Err(RestoreError::Cancelled);
             }
             header.staged = rest.taken;
             reading = read_ahead(rest);
-            let number = staged.keys.to_be_bytes();
-            staged.add(&number, &piece);
-            let key = [&[STAGED_PREFIX], &number[..]].concat().into();
-            revision = self.write_staged(header, revision, vec![Write { key, value: Some(piece) }]).await?;
+            revision = self.write_staged(header, revision, vec![piece]).await?;
         }
     }
 
@@ -888,19 +881,26 @@ struct Cutter {
     taken: u64,
     /// What was read and is in no piece yet.
     stream: BytesMut,
+    /// The pieces that were cut.
+    staged: Staged,
 }
 
 impl Cutter {
-    /// The next piece; empty: that was all.
-    fn next(&mut self) -> Result<Bytes, RestoreError> {
+    /// The write that stages the next piece; `None`: that was all.
+    fn next(&mut self) -> Result<Option<Write>, RestoreError> {
         while self.stream.len() < PIECE_BYTES {
             let Some(Record { key, cell }) = self.records.next().transpose()? else { break };
             check_area(&key)?;
             pack_cell(&mut self.stream, &key, &cell.value);
             self.taken += 1;
         }
-        let length = self.stream.len().min(PIECE_BYTES);
-        Ok(self.stream.split_to(length).freeze())
+        if self.stream.is_empty() {
+            return Ok(None);
+        }
+        let piece = self.stream.split_to(self.stream.len().min(PIECE_BYTES)).freeze();
+        let number = self.staged.keys.to_be_bytes();
+        self.staged.add(&number, &piece);
+        Ok(Some(Write { key: [&[STAGED_PREFIX], &number[..]].concat().into(), value: Some(piece) }))
     }
 }
 
