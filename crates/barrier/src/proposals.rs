@@ -137,12 +137,16 @@ impl Barrier {
                 () = self.inner.stop.cancelled() => return,
                 waited = open.wait_for(|open| *open) => if waited.is_err() { return },
             }
-            let was_behind = *behind.borrow();
+            let (was_behind, newest) = (*behind.borrow(), self.with_keyring(Keyring::newest));
             if let Some(index) = self.inner.raft.find_forged().await {
                 self.inner.sealing_here.note();
                 self.inner.apply_observer.found_forged(index);
                 let outcome = format!("done by itself: entry {index} of its log was proposed by no member with the keys");
                 self.journal(Entry::new(Act::Sealed { scope: SealScope::Node }).outcome(outcome));
+            }
+            // It may have been behind, and have caught up, while it looked.
+            if self.with_keyring(Keyring::newest) != newest {
+                continue;
             }
             tokio::select! {
                 biased;

@@ -78,7 +78,7 @@ impl Inbound {
                         return None;
                     }
                     if let Some(last) = request.entries.last() {
-                        handed_on = Some(last.log_id.clone());
+                        handed_on = Some(last.log_id);
                     }
                     core.cluster.hear_leader();
                     core.participation.hear_leader();

@@ -144,6 +144,9 @@ struct Recent {
     order: VecDeque<(Index, u128)>,
     /// Being appended by this leader.
     under_way: HashSet<u128>,
+    /// Taken by this follower, and not appended yet. Apart from the others: made-up ones must not push those out.
+    taken: HashMap<u128, Index>,
+    taken_order: VecDeque<u128>,
     /// The ids of all entries after this one are remembered.
     covered_from: Index,
     last: Option<Index>,
@@ -158,13 +161,9 @@ impl Recent {
         self.last = Some(index);
         if let Some(id) = id {
             self.under_way.remove(&id);
+            self.taken.remove(&id);
             self.remember(index, id);
         }
-        self.forget_old(index);
-    }
-
-    /// Forgets the ids of entries long before `index`, and the oldest of too many.
-    fn forget_old(&mut self, index: Index) {
         while let Some(&(oldest, id)) = self.order.front()
             && (oldest.0 + REMEMBERED < index.0 || self.order.len() as u64 > 2 * REMEMBERED)
         {
@@ -180,7 +179,18 @@ impl Recent {
         if self.entries.insert(id, index) != Some(index) {
             self.order.push_back((index, id));
         }
-        self.forget_old(self.last.unwrap_or_default());
+    }
+
+    fn take(&mut self, index: Index, id: u128) {
+        if self.taken.insert(id, index).is_none() {
+            self.taken_order.push_back(id);
+        }
+        while let Some(&oldest) = self.taken_order.front()
+            && (!self.taken.contains_key(&oldest) || self.taken_order.len() as u64 > REMEMBERED)
+        {
+            self.taken_order.pop_front();
+            self.taken.remove(&oldest);
+        }
     }
 
     /// Whether the leader may append it: it has not done so before.
@@ -198,7 +208,7 @@ impl Recent {
     }
 
     fn is_repeated(&self, proven: &Proven, index: Index) -> bool {
-        is_over(proven, index) || self.entries.get(&proven.id).is_some_and(|known| *known != index)
+        is_over(proven, index) || [&self.entries, &self.taken].iter().any(|ids| ids.get(&proven.id).is_some_and(|known| *known != index))
     }
 }
 
@@ -396,7 +406,7 @@ impl Proofs {
         if let Some(proven) = proven.filter(|_| is_taken) {
             // At once: what follows in the same message is judged by it.
             self.note_change_of_keys(index, &proven);
-            self.recent().remember(index, proven.id);
+            self.recent().take(index, proven.id);
         }
         is_taken
     }
@@ -832,10 +842,17 @@ mod tests {
 
     /// A sealed node cannot tell them from real ones, and Raft need not append them.
     #[test]
-    fn made_up_ids_are_not_remembered_without_bound() {
-        let mut recent = Recent::default();
-        (0..3 * REMEMBERED).for_each(|id| recent.remember(Index(30), id.into()));
-        assert_eq!((recent.order.len() as u64, recent.entries.len() as u64), (2 * REMEMBERED, 2 * REMEMBERED));
+    fn made_up_ids_push_no_real_one_out_and_are_bounded() {
+        let (follower, secret) = (node("n1"), change(b"\x01name"));
+        let real = proven(&node("n2"), &secret, 25, false);
+        follower.proofs.appended(Index(29), Some(&real));
+        follower.keys.is_sealed.store(true, Ordering::Relaxed);
+        for id in 0..=2 * u32::try_from(REMEMBERED).unwrap() {
+            assert!(follower.proofs.takes(Index(30), &forgery(&secret, id), Some(Index(29))));
+        }
+        follower.proofs.appended(Index(30), None);
+        assert!(!follower.proofs.takes(Index(31), &real, Some(Index(29))));
+        assert_eq!(follower.proofs.recent().taken.len() as u64, REMEMBERED);
     }
 
     /// Its followers would take the leader for the forger.
