@@ -18,7 +18,8 @@ pub(super) static ROUTES: &[Route] = &[
         "A secret's data. Each write creates a new version and keeps the older ones, up to a number that mount and secret set.",
         PATH,
         &[read::<data::Read>(), write::<data::Write>(), patch::<data::Patch>(), delete::<versions::DeleteNewest>()],
-    ),
+    )
+    .with_large_body(),
     Route::new("delete/{path...}", "Deletion of chosen versions.", PATH, &[write::<versions::Delete>()]),
     Route::new("undelete/{path...}", "Restoration of deleted versions.", PATH, &[write::<versions::Undelete>()]),
     Route::new("destroy/{path...}", "Destruction of chosen versions.", PATH, &[write::<versions::Destroy>()]),

@@ -67,7 +67,8 @@ static ROUTES: &[Route] = &[
         "A secret: an object of any content, stored as it is written, without versions.",
         PATH,
         &[read::<Read>(), write::<Write>(), delete::<Delete>(), list::<List>(), scan::<Scan>()],
-    ),
+    )
+    .with_large_body(),
 ];
 
 impl Backend for Kv1 {

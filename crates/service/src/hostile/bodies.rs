@@ -236,6 +236,23 @@ async fn a_parameter_that_is_there_twice_is_refused() {
     assert!(matches!(world.send(both).await.outcome, Err(Error::Invalid(_))), "in the query and in the body");
 }
 
+#[tokio::test]
+async fn the_largest_secret_can_be_written_and_other_bodies_stay_small() {
+    let world = whole_world(5).await;
+    let write = async |path: &str, bytes: usize| {
+        let data = format!(r#"{{"a":"{}"}}"#, "x".repeat(bytes - 8));
+        let body = if path.contains("/data/") { format!(r#"{{"data":{data}}}"#) } else { data };
+        write_text(&world, &world.root_token, path, &body).await.map(drop).map_err(|error| error.to_string())
+    };
+    for path in ["kv-v2/data/large", "kv-v1/large"] {
+        assert_eq!(write(path, engine::kv::DATA_BYTES_MAX).await, Ok(()), "{path}");
+        assert!(write(path, engine::kv::DATA_BYTES_MAX + 1).await.unwrap_err().contains("at most 8388608"), "{path}");
+    }
+    for path in ["kv-v2/metadata/large", "cubbyhole/large"] {
+        assert!(write(path, backend::route::BODY_BYTES_MAX + 1).await.unwrap_err().contains("the limit here"), "{path}");
+    }
+}
+
 /// An unset variable in a script gives nobody more than it would have given with a value.
 #[tokio::test]
 async fn an_empty_name_is_not_an_empty_list() {
