@@ -13,15 +13,17 @@ use proto::stored;
 use raft::ProposeError;
 use storage::adoption::{Adoption, first_cells, staged_below};
 use storage::feature_level::FEATURE_LEVEL_KEY;
+use storage::proof::{PROOF_KEY_KEY, ProofKey};
 use storage::table::ReadError;
 use storage::{Batch, Expectation, TableView, Write};
-use types::Revision;
+use types::{Index, Revision};
 
 use crate::barrier::{AccessError, Barrier, SealStatus};
 use crate::ceremony::driver::ShareError;
 use crate::journal::{Act, Entry};
 use crate::key::AREA_CLEAR;
 use crate::keyring::{Keyring, KeyringError};
+use crate::proposals::plain_until;
 use crate::records::{self, RecordError};
 use crate::restore::{ATTEMPT_PAUSE, ATTEMPTS_MAX, HEADER_KEY, RestoreError};
 use crate::rotation::commit_error;
@@ -66,6 +68,7 @@ struct Replaced {
     keyring: Bytes,
     epoch: u64,
     restored: stored::RestoredCluster,
+    proof_key: Option<ProofKey>,
 }
 
 impl Replaced {
@@ -79,7 +82,9 @@ impl Replaced {
             return Ok(None);
         };
         let restored = find(&records::restored_key()).map(stored::RestoredCluster::decode).transpose();
+        let proof_key = find(&Bytes::from_static(PROOF_KEY_KEY)).as_ref().map(ProofKey::decode).transpose();
         Ok(Some(Replaced {
+            proof_key: proof_key.map_err(|_| RecordError::Malformed("proof key"))?,
             seals: Seals::decode(seals)?,
             keyring,
             epoch: stored::SealEpoch::decode(epoch).map_err(|_| RecordError::Malformed("seal epoch"))?.epoch,
@@ -150,7 +155,7 @@ impl Barrier {
             let Some((record, revision)) = records::read_restored(&*table)?.filter(|(record, _)| record.unfinished) else { return Ok(()) };
             let replaced = Replaced::read(&*table)?.ok_or(RestoreError::NothingKept)?;
             let foreign = records::read(&*table)?.ok_or(RestoreError::NothingKept)?;
-            let adoption = back(&*table, &replaced, &foreign, &record, revision)?;
+            let adoption = back(&*table, &replaced, &foreign, &record, revision, plain_until(&self.inner.raft))?;
             match self.inner.raft.propose(adoption.encode()?).await {
                 Ok(_) => {
                     tracing::warn!(actor = record.actor, "the forced restore was undone: the records of before are back");
@@ -173,6 +178,7 @@ fn back(
     foreign: &records::Records,
     record: &stored::RestoredCluster,
     revision: Revision,
+    plain_until: Index,
 ) -> Result<Adoption, RestoreError> {
     let mut ids = replaced.restored.replaced_cluster_ids.clone();
     let foreign_id = foreign.seals.cluster_id.0.as_bytes().to_vec();
@@ -182,12 +188,15 @@ fn back(
     }
     let restored = stored::RestoredCluster { epoch: record.epoch, replaced_cluster_ids: ids, ..replaced.restored.clone() };
     let epoch = replaced.epoch.max(foreign.epoch) + 1;
-    let writes = vec![
+    let mut writes = vec![
         Write { key: records::epoch_key(), value: Some(records::encode_epoch(epoch)) },
         Write { key: records::restored_key(), value: Some(restored.encode_to_vec().into()) },
         // That of the restore which is undone.
         Write { key: Bytes::from_static(HEADER_KEY), value: None },
     ];
+    // No entry since the restore has a proof by the keyring that comes back, nor has one that is on its way.
+    let proof_key = replaced.proof_key.clone().map(|before| ProofKey { plain_until, ..before });
+    writes.extend(proof_key.map(|record| Write { key: Bytes::from_static(PROOF_KEY_KEY), value: Some(record.encode()) }));
     Ok(Adoption {
         from: Bytes::from_static(&[REPLACED_PREFIX]),
         in_pieces: true,

@@ -11,8 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use crypto::rng::generate_bytes;
 use crypto::{KeyringKey, RootKey, Share, constant_time_eq};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use proto::peer;
 use raft::Peer;
+use storage::ProofKey;
 use types::NodeId;
 
 use crate::barrier::{Barrier, SealStatus};
@@ -217,6 +220,11 @@ impl Barrier {
             }
             if self.is_sealed() || self.ask_for_keys().await {
                 tracing::debug!("the key of the newest keyring is at hand, or the node is sealed");
+            } else if self.is_too_far_behind() && tokio::time::timeout(HAND_OVER_WAIT, behind.wait_for(|behind| !*behind)).await.is_err() {
+                // Keys that it had asked for in time have not come either. Left open, it would look healthy and read no new record.
+                tracing::error!("this node has missed a rekey and a later change of the keyring: it is sealed, and has to be unsealed");
+                self.keys().seal();
+                self.feed(Event::Sealed);
             }
             tokio::select! {
                 biased;
@@ -226,40 +234,54 @@ impl Barrier {
         }
     }
 
+    /// Whether the keyring has moved on by two keys or more. Members then take this node's newest one for no proof that it is open (ADR 35).
+    fn is_too_far_behind(&self) -> bool {
+        let record = self.inner.raft.local().ok().and_then(|table| ProofKey::of_table(&*table).ok().flatten());
+        let own = self.with_keyring(|keyring| keyring.newest().version);
+        record.zip(own).is_some_and(|((record, _), own)| record.key_version.saturating_sub(own) > 1)
+    }
+
+    /// Asks one member after another, but does not wait long for one that is silent.
     pub(crate) async fn ask_for_keys(&self) -> bool {
-        let this = self.inner.members.facts.node_id.as_str();
+        let mut asks = FuturesUnordered::new();
         for peer in self.inner.members.others() {
-            let challenge = if self.has_proofs() {
-                let request = peer::KeyringKeyRequest { asks_for_challenge: true, ..Default::default() };
-                let Ok(answer) = self.inner.members.peers.keyring_key(Arc::clone(&peer), request).await else { continue };
-                Some(answer.challenge)
-            } else {
-                None
-            };
-            let prove = |keyring: &Keyring| match &challenge {
-                Some(challenge) => keyring.answer_challenge(this, peer.id.as_str(), challenge),
-                None => keyring.peer_proof(this, peer.id.as_str()),
-            };
-            let Some((proof, key_version)) = self.keys().with(|keyring| (prove(keyring), keyring.newest().version)) else { return false };
-            let request = peer::KeyringKeyRequest { proof: Bytes::copy_from_slice(&proof), key_version, asks_for_challenge: false };
-            let Ok(answer) = self.inner.members.peers.keyring_key(Arc::clone(&peer), request).await else { continue };
-            if answer.keyring_key.is_empty() {
-                // They are on their way to this node's address.
-                let mut behind = self.keys().watch_behind();
-                let caught_up = tokio::time::timeout(LOOK_PAUSE, behind.wait_for(|behind| !*behind)).await;
-                if matches!(caught_up, Ok(Ok(_))) {
-                    return true;
-                }
-                continue;
+            asks.push(self.ask_member_for_keys(peer));
+            if tokio::time::timeout(HAND_OVER_PAUSE, asks.next()).await == Ok(Some(true)) {
+                return true;
             }
-            let handed = peer::HandOverRequest { keyring_key: answer.keyring_key, seal_epoch: answer.seal_epoch };
-            match self.take_keys(&handed, true) {
-                Ok(()) => {
-                    tracing::info!(from = %peer.id, "took the keys of the newest keyring");
-                    return true;
-                }
-                Err(error) => tracing::debug!(from = %peer.id, %error, "take the keys of the newest keyring"),
+        }
+        asks.any(std::future::ready).await
+    }
+
+    async fn ask_member_for_keys(&self, peer: Arc<Peer>) -> bool {
+        let this = self.inner.members.facts.node_id.as_str();
+        let challenge = if self.has_proofs() {
+            let request = peer::KeyringKeyRequest { asks_for_challenge: true, ..Default::default() };
+            let Ok(answer) = self.inner.members.peers.keyring_key(Arc::clone(&peer), request).await else { return false };
+            Some(answer.challenge)
+        } else {
+            None
+        };
+        let prove = |keyring: &Keyring| match &challenge {
+            Some(challenge) => keyring.answer_challenge(this, peer.id.as_str(), challenge),
+            None => keyring.peer_proof(this, peer.id.as_str()),
+        };
+        let Some((proof, key_version)) = self.keys().with(|keyring| (prove(keyring), keyring.newest().version)) else { return false };
+        let request = peer::KeyringKeyRequest { proof: Bytes::copy_from_slice(&proof), key_version, asks_for_challenge: false };
+        let Ok(answer) = self.inner.members.peers.keyring_key(Arc::clone(&peer), request).await else { return false };
+        if answer.keyring_key.is_empty() {
+            // They are on their way to this node's address.
+            let mut behind = self.keys().watch_behind();
+            let caught_up = tokio::time::timeout(LOOK_PAUSE, behind.wait_for(|behind| !*behind)).await;
+            return matches!(caught_up, Ok(Ok(_)));
+        }
+        let handed = peer::HandOverRequest { keyring_key: answer.keyring_key, seal_epoch: answer.seal_epoch };
+        match self.take_keys(&handed, true) {
+            Ok(()) => {
+                tracing::info!(from = %peer.id, "took the keys of the newest keyring");
+                return true;
             }
+            Err(error) => tracing::debug!(from = %peer.id, %error, "take the keys of the newest keyring"),
         }
         false
     }

@@ -281,6 +281,35 @@ fn until_the_new_shares_have_come_back_the_old_ones_open_and_a_cancelled_rekey_l
 }
 
 #[test]
+fn a_node_that_was_cut_off_from_a_rekey_and_a_rotation_seals_itself_and_can_be_unsealed() {
+    with_cluster(14, async |cluster| {
+        let old = cluster.shares();
+        let leader = cluster.leader().expect("a healthy cluster has a leader");
+        let (new, nonce) = rekeyed(cluster, &old, &split(3, 2)).await;
+        let away = (leader + 1) % 3;
+        for other in [leader, (leader + 2) % 3] {
+            cluster.network.cut(&cluster.nodes[away].id, &cluster.nodes[other].id);
+            cluster.network.cut(&cluster.nodes[other].id, &cluster.nodes[away].id);
+        }
+        for text in &new[..2] {
+            done("verify", async || match barrier(cluster, leader).verify_share_of_rekey(nonce, share(text)).await {
+                Ok(_) | Err(ActError::NotUnderWay { .. } | ActError::Share(ShareError::Repeated { .. })) => Ok(()),
+                Err(error) => Err(error),
+            })
+            .await;
+        }
+        sleep(Duration::from_secs(1)).await;
+        done("rotate", async || barrier(cluster, leader).rotate("a test").await).await;
+        cluster.network.heal();
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!((0..3).filter(|at| barrier(cluster, *at).is_sealed()).collect::<Vec<_>>(), [away]);
+        cluster.set_shares(new);
+        cluster.heal().await.unwrap();
+        cluster.check_convergence().await.unwrap();
+    });
+}
+
+#[test]
 fn a_node_that_slept_through_a_rekey_is_opened_by_the_new_shares() {
     with_cluster(4, async |cluster| {
         let old = cluster.shares();

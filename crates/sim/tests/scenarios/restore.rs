@@ -459,6 +459,12 @@ fn a_forced_restore_is_undone_by_the_shares_from_before() {
         let own = barrier(&cluster, 0).cluster_id().expect("it can be read");
         restore(&barrier(&cluster, 1), &file, true).await.expect("nothing hinders it");
         sleep(Duration::from_secs(2)).await;
+        // Entries without a proof, as of writes that were on their way. They must not pass for forged once the proof key is back.
+        let plain = storage::Batch { expectations: vec![], writes: vec![storage::Write { key: b"\x01x".to_vec().into(), value: None }] };
+        let raft = cluster.nodes[0].life().expect("it runs").raft.clone();
+        for _ in 0..20 {
+            raft.propose(plain.encode().expect("a batch")).await.expect("no proofs are asked for now");
+        }
         assert_ne!(barrier(&cluster, 0).cluster_id().expect("it can be read"), own);
 
         let asked = barrier(&cluster, 2);
