@@ -21,7 +21,7 @@ use types::NodeId;
 use crate::barrier::{Barrier, SealStatus};
 use crate::ceremony::driver::{ShareError, UnsealOptions};
 use crate::ceremony::{Event, Purpose};
-use crate::journal::{Act, Entry, OpenedBy};
+use crate::journal::{Act, Entry, OpenedBy, SealScope};
 use crate::keyring::Keyring;
 use crate::records::{RecordError, Records};
 
@@ -223,8 +223,10 @@ impl Barrier {
             } else if self.is_too_far_behind() && tokio::time::timeout(HAND_OVER_WAIT, behind.wait_for(|behind| !*behind)).await.is_err() {
                 // Keys that it had asked for in time have not come either. Left open, it would look healthy and read no new record.
                 tracing::error!("this node has missed a rekey and a later change of the keyring: it is sealed, and has to be unsealed");
+                self.inner.sealing_here.note();
                 self.keys().seal();
                 self.feed(Event::Sealed);
+                self.journal(Entry::new(Act::Sealed { scope: SealScope::Node }).outcome("done by itself: it has missed new keys"));
             }
             tokio::select! {
                 biased;
