@@ -155,7 +155,7 @@ impl Members {
         if to >= PROOF_LEVEL && ProofKey::of_table(&*table).map_err(CommitError::Table)?.is_none() {
             let records = records::read(&*table).map_err(|error| CommitError::Indeterminate(error.to_string()))?;
             let records = records.ok_or(RaiseError::NotInitialized)?;
-            // The table's keyring, not the one in use: right after a rekey this node may still have the one of before.
+            // The table's keyring, not the one in use: right after a rekey this node may still have the previous one.
             let open = |held: Held<'_>| Keyring::open(held.keyring_key, records.seals.cluster_id, &records.keyring).ok();
             let keyring = self.keys.with_all(open).flatten().ok_or(CommitError::Sealed)?;
             let write = proof_key_write(&keyring, plain_until(&self.raft));

@@ -236,7 +236,7 @@ impl Barrier {
         }
     }
 
-    /// Whether the keyring has moved on by two keys or more. Members then take this node's newest one for no proof that it is open (ADR 35).
+    /// Whether this node is two or more key versions behind. Other members then refuse to give it the new keys (ADR 35).
     fn is_too_far_behind(&self) -> bool {
         let record = self.inner.raft.local().ok().and_then(|table| ProofKey::of_table(&*table).ok().flatten());
         let own = self.with_keyring(|keyring| keyring.newest().version);

@@ -110,7 +110,7 @@ struct Records {
 }
 
 impl Records {
-    /// Every record that the table may hold when it comes to the entry at `index`.
+    /// Returns every proof key that may be in force when the entry at `index` is applied.
     fn possible_at(&self, index: Index) -> impl Iterator<Item = Option<&ProofKey>> {
         let pending = self.pending.iter().filter(move |(at, _)| *at < index).map(|(_, record)| record.as_ref());
         pending.chain([self.applied.as_ref().map(|(record, _)| record)])
@@ -121,7 +121,7 @@ impl Records {
         self.possible_at(index).any(|record| record.is_none_or(|record| index <= record.plain_until))
     }
 
-    /// Whether the keyring may have this version of its key when it comes to the entry at `index`.
+    /// Whether this key version may exist by the time the entry at `index` is applied.
     fn may_have(&self, key_version: u32, index: Index) -> bool {
         self.possible_at(index).flatten().any(|record| key_version <= record.key_version)
     }
