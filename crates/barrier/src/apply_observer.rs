@@ -16,14 +16,16 @@ use types::{Index, Revision};
 
 use crate::ceremony::{Ceremony, Effect, Event, Splits};
 use crate::changes::ChangeLog;
+use crate::journal::{Act, Entry, Journal, SealScope};
 use crate::key::AREA_SEALED;
-use crate::keys::Keys;
+use crate::keys::{EpochEffect, Keys};
 use crate::records;
 use crate::seals::Seals;
 
 /// Hears every applied change, on behalf of one barrier. Made before Raft starts, and given to it.
 pub struct ApplyObserver {
     pub(crate) keys: Arc<Keys>,
+    pub(crate) journal: Arc<dyn Journal>,
     /// The shares that were entered here: a seal throws them away, and other seals make some of them void.
     ceremony: Mutex<Ceremony>,
     pub(crate) changes: ChangeLog,
@@ -61,10 +63,11 @@ impl Drop for Follower {
 }
 
 impl ApplyObserver {
-    /// For a barrier that is sealed.
-    pub fn new() -> Arc<ApplyObserver> {
+    /// For a barrier that is sealed, and records acts on the keys in `journal`.
+    pub fn new(journal: Arc<dyn Journal>) -> Arc<ApplyObserver> {
         Arc::new(ApplyObserver {
             keys: Arc::new(Keys::sealed()),
+            journal,
             ceremony: Mutex::default(),
             changes: ChangeLog::new(),
             followed: Mutex::default(),
@@ -90,18 +93,39 @@ impl ApplyObserver {
         self.ceremony().step(event, Instant::now())
     }
 
+    /// Writes an act down. One that cannot be written down happens all the same: a cluster that does not open because a disk is full helps
+    /// nobody, and what an open cluster does to its keys is in the audit log as well, without which it is not done.
+    pub(crate) fn record(&self, entry: Entry) {
+        if let Err(error) = self.journal.record(entry) {
+            tracing::error!(%error, "an act on the keys is NOT in this node's journal");
+        }
+    }
+
+    /// Seals this node although nobody has asked for it, and journals the reason. Does nothing if the node has no keys.
+    pub(crate) fn seal_itself(&self, reason: &str) {
+        if self.keys.seal() {
+            self.feed(Event::Sealed);
+            self.record(Entry::new(Act::Sealed { scope: SealScope::Node }).outcome(format!("done by itself: {reason}")));
+        }
+    }
+
     fn sealed_at(&self, value: &Bytes) {
-        match stored::SealEpoch::decode(value.clone()) {
-            Ok(record) => {
-                if self.keys.seal_before(record.epoch) {
-                    self.feed(Event::Sealed);
-                }
-            }
+        let epoch = match stored::SealEpoch::decode(value.clone()) {
+            Ok(record) => record.epoch,
             Err(error) => {
                 tracing::error!(%error, "the seal epoch is malformed: sealing");
-                self.keys.seal();
+                self.seal_itself("the seal epoch is malformed");
+                // Also at a sealed node: it may stand for a seal, which discards the entered shares.
                 self.feed(Event::Sealed);
+                return;
             }
+        };
+        let effect = self.keys.seal_before(epoch);
+        if effect != EpochEffect::Known {
+            self.feed(Event::Sealed);
+        }
+        if effect == EpochEffect::Wiped {
+            self.record(Entry::new(Act::Sealed { scope: SealScope::Cluster }).outcome("done, as another node was asked"));
         }
     }
 }
@@ -167,7 +191,7 @@ impl Observer for ApplyObserver {
             Ok(cell) => self.restored(cell.map(|cell| cell.value).as_ref()),
             Err(error) => {
                 tracing::error!(%error, "the record of the last restore cannot be read: sealing");
-                self.keys.seal();
+                self.seal_itself("the record of the last restore cannot be read");
             }
         }
         match (table.get(&records::epoch_key()), table.get(&records::keyring_key())) {
@@ -177,17 +201,17 @@ impl Observer for ApplyObserver {
                 }
                 if let Some(keyring) = keyring {
                     self.keys.renew(&keyring.value, keyring.revision);
-                    if *self.keys.watch_behind().borrow() && !self.knows_names(table) {
+                    if self.keys.is_behind() && !self.knows_names(table) {
                         tracing::error!(
                             "every record is under keys that this node has not got, as it was cut off: it is sealed, and has to be unsealed"
                         );
-                        self.keys.seal();
+                        self.seal_itself("it has missed a rekey and a re-encryption");
                     }
                 }
             }
             (Err(error), _) | (_, Err(error)) => {
                 tracing::error!(%error, "the seal epoch or the keyring cannot be read: sealing");
-                self.keys.seal();
+                self.seal_itself("the seal epoch or the keyring cannot be read");
             }
         }
     }

@@ -18,7 +18,7 @@ use types::{Clock, ClusterId, FeatureLevel, Index, NodeId};
 use crate::apply_observer::ApplyObserver;
 use crate::ceremony::driver::ShareError;
 use crate::ceremony::{Event, Purpose};
-use crate::journal::{Entry, Journal};
+use crate::journal::Entry;
 use crate::key_operation::KeyOperationError;
 use crate::keyring::Keyring;
 use crate::keys::Keys;
@@ -30,7 +30,6 @@ use crate::plan::Plan;
 use crate::records::{self, RecordError, Records};
 use crate::rotation::{EncryptionReserve, commit_error};
 use crate::seal_health::HealthOfSeals;
-use crate::sealing::SealingHere;
 use crate::seals::{ConfiguredSeals, Seals, Split};
 use crate::share_last_verified::LastVerified;
 use crate::unseal::Challenges;
@@ -75,8 +74,6 @@ pub struct Parts {
     pub facts: NodeFacts,
     /// How it opens itself.
     pub opening: Opening,
-    /// Where acts on the keys are written down.
-    pub journal: Arc<dyn Journal>,
     /// In place of the rotation policy's count, and with no least value: for tests of rotation.
     pub operations_max: Option<u64>,
     /// How long every member must have known a higher feature level before the cluster is raised to it by itself; `None`: never.
@@ -86,14 +83,12 @@ pub struct Parts {
 /// The parts of a barrier. What only one of them needs is private to it.
 pub(crate) struct Inner {
     pub(crate) raft: Raft,
-    /// Holds the keys while the node is open, and the ceremonies.
+    /// Holds the keys while the node is open, the ceremonies and the journal.
     pub(crate) apply_observer: Arc<ApplyObserver>,
     pub(crate) members: Members,
     pub(crate) rng: Arc<dyn Rng>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) opening: Opening,
-    pub(crate) journal: Arc<dyn Journal>,
-    pub(crate) sealing_here: SealingHere,
     pub(crate) health_of_seals: HealthOfSeals,
     pub(crate) encryption_reserve: EncryptionReserve,
     /// Held while this node sends its shares to the coordinator: one task at a time.
@@ -197,7 +192,7 @@ impl SealStatus {
 impl Barrier {
     /// A sealed barrier.
     pub fn start(parts: Parts) -> Barrier {
-        let Parts { raft, apply_observer, peers, rng, clock, facts, opening, journal, operations_max, raise_after } = parts;
+        let Parts { raft, apply_observer, peers, rng, clock, facts, opening, operations_max, raise_after } = parts;
         let keys = Arc::clone(&apply_observer.keys);
         let members = Members { raft: raft.clone(), peers, facts, clock: Arc::clone(&clock), keys };
         let inner = Inner {
@@ -207,8 +202,6 @@ impl Barrier {
             rng,
             clock,
             opening,
-            journal,
-            sealing_here: SealingHere::default(),
             health_of_seals: HealthOfSeals::default(),
             encryption_reserve: EncryptionReserve::new(operations_max),
             submission_turn: tokio::sync::Mutex::default(),
@@ -228,7 +221,6 @@ impl Barrier {
         spawn(|barrier| Box::pin(async move { barrier.rotate_in_time().await }));
         spawn(|barrier| Box::pin(async move { barrier.raise_level_in_time().await }));
         spawn(|barrier| Box::pin(async move { barrier.record_verified().await }));
-        spawn(|barrier| Box::pin(async move { barrier.journal_seals().await }));
         spawn(|barrier| Box::pin(async move { barrier.check_log_when_open().await }));
         spawn(|barrier| {
             Box::pin(async move {
@@ -388,12 +380,9 @@ impl Barrier {
         self.inner.raft.check().await.map_err(commit_error)
     }
 
-    /// Writes an act down. One that cannot be written down happens all the same: a cluster that does not open because a disk is full helps
-    /// nobody, and what an open cluster does to its keys is in the audit log as well, without which it is not done.
+    /// Writes an act down ([`ApplyObserver::record`]).
     pub(crate) fn journal(&self, entry: Entry) {
-        if let Err(error) = self.inner.journal.record(entry) {
-            tracing::error!(%error, "an act on the keys is NOT in this node's journal");
-        }
+        self.inner.apply_observer.record(entry);
     }
 
     pub(crate) fn keys(&self) -> &Arc<Keys> {

@@ -43,7 +43,6 @@ const MISTAKEN_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
 const NEWEST_KEYS_MAX: Duration = Duration::from_secs(5);
 /// Retries when the start of an attempt conflicts with a change of the keys.
 const STARTS_MAX: u32 = 8;
-const NEWEST_KEYS_PAUSE: Duration = Duration::from_millis(50);
 
 /// What a quorum of shares is asked for, besides opening the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -812,21 +811,19 @@ impl Barrier {
         Ok(AppliedState { view, records })
     }
 
-    /// As [`Barrier::view_and_records`], once this node has the keys of these records. After a rekey that another node has finished it asks for
+    /// As [`Barrier::view_and_records`], once this node has the keys of these records. After a rekey that another node has finished it waits for
     /// them first: what is written to the keyring or the seals is encrypted and authenticated by the newest key.
     pub(crate) async fn view_and_newest_keys(&self) -> Result<(View, Records), KeyOperationError> {
         let deadline = tokio::time::Instant::now() + NEWEST_KEYS_MAX;
         loop {
             let found = self.view_and_records().await?;
             // A keyring is announced before anybody can read it.
-            if !*self.keys().watch_behind().borrow() {
+            if !self.keys().is_behind() {
                 return Ok(found);
             }
-            if tokio::time::Instant::now() >= deadline {
+            let mut behind = self.keys().watch_behind();
+            if tokio::time::timeout_at(deadline, behind.wait_for(|behind| !*behind)).await.is_err() {
                 return Err(KeyOperationError::KeysNotHere);
-            }
-            if !self.ask_for_keys().await {
-                tokio::time::sleep(NEWEST_KEYS_PAUSE).await;
             }
         }
     }

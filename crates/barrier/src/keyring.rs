@@ -35,8 +35,8 @@ const SNAPSHOT_SEAL_BYTES: usize = VALUE_HEADER_BYTES + 32;
 const KEY_VERSIONS_MAX: usize = 65_536;
 /// Format (1) and key version (4) before nonce, ciphertext and tag, of values and batch tokens.
 const VALUE_HEADER_BYTES: usize = 5;
-/// For how long after a rotation the key before it still shows that a node is open: it may have been cut off.
-const BEFORE_LAST_MAX: Duration = Duration::from_secs(600);
+/// For how long a key that was rotated out still shows that a node is open: the node may have been cut off.
+const PEER_KEY_LIFE_MAX: Duration = Duration::from_secs(600);
 /// A key that was rotated out still authenticates snapshots for so long. Somebody with a stolen key could forge them until then.
 pub(crate) const SNAPSHOT_KEY_LIFE_MAX: Duration = Duration::from_secs(400 * 24 * 3600);
 /// How much longer a sealed batch token is than its plaintext.
@@ -55,8 +55,8 @@ pub struct Keyring {
     proposals: Vec<MacKey>,
     /// Of the newest value key.
     proposal_signer: SigningKey,
-    /// Of the newest value key and, if there is one, of that before it.
-    peer_challenges: [Option<MacKey>; 2],
+    /// One for each value key, of the same version.
+    peer_challenges: Vec<MacKey>,
     names: NameCipher,
     /// Wiped with the key that they were sealed under.
     folders: Folders,
@@ -203,7 +203,7 @@ impl Keyring {
         let mut snapshots = Vec::with_capacity(record.0.value_keys.len());
         let mut proposals = Vec::with_capacity(record.0.value_keys.len());
         let mut proposal_signer = None;
-        let mut peer_challenges = [None, None];
+        let mut peer_challenges = Vec::with_capacity(record.0.value_keys.len());
         let oldest = record.0.value_keys.first().map_or(0, |key| key.version);
         for (position, value_key) in record.0.value_keys.iter().enumerate() {
             if oldest == 0 || u32::try_from(position).ok().and_then(|position| oldest.checked_add(position)) != Some(value_key.version) {
@@ -217,7 +217,7 @@ impl Keyring {
             if position + 1 == record.0.value_keys.len() {
                 proposal_signer = Some(value_key.derive_proposal_key());
             }
-            peer_challenges = [Some(value_key.derive_mac_key(label::PEER_CHALLENGE, b"")), peer_challenges[0].take()];
+            peer_challenges.push(value_key.derive_mac_key(label::PEER_CHALLENGE, b""));
         }
         let proposal_signer = proposal_signer.ok_or(KeyringError::Malformed("no value key"))?;
         let base: Zeroizing<[u8; 32]> = key32(&record.0.base_key)?;
@@ -430,11 +430,11 @@ impl Keyring {
 
     /// As [`Keyring::peer_proof`], over a challenge of the node that is asked, by the newest value key.
     pub(crate) fn answer_challenge(&self, asker: &str, asked: &str, challenge: &[u8]) -> [u8; 32] {
-        let newest = self.peer_challenges[0].as_ref().expect("a keyring has a key");
+        let newest = self.peer_challenges.last().expect("a keyring has a key");
         newest.tag(&challenge_message(asker, asked, challenge))
     }
 
-    /// Whether a node answers a challenge by a key that is in force: the newest or, for [`BEFORE_LAST_MAX`] after a rotation, the one before it.
+    /// Whether a node answers a challenge with the newest key, or with one that was rotated out no more than [`PEER_KEY_LIFE_MAX`] ago.
     pub(crate) fn check_challenge(
         &self,
         asker: &str,
@@ -443,13 +443,9 @@ impl Keyring {
         (version, answer): (u32, &[u8]),
         now: Timestamp,
     ) -> bool {
-        let newest = self.newest();
-        let age = Duration::from_millis(now.0.saturating_sub(newest.created.0));
-        let key = match newest.version.checked_sub(version) {
-            Some(0) => self.peer_challenges[0].as_ref(),
-            Some(1) if age <= BEFORE_LAST_MAX => self.peer_challenges[1].as_ref(),
-            _ => None,
-        };
+        let is_too_old =
+            self.superseded(version).is_some_and(|then| Duration::from_millis(now.0.saturating_sub(then.0)) > PEER_KEY_LIFE_MAX);
+        let key = self.position(version).and_then(|position| self.peer_challenges.get(position)).filter(|_| !is_too_old);
         key.is_some_and(|key| key.verify(&challenge_message(asker, asked, challenge), answer))
     }
 
@@ -579,6 +575,25 @@ mod tests {
         let key = KeyringKey::generate(&rng);
         let (keyring, sealed) = Keyring::generate(&key, ClusterId(Uuid::nil()), Timestamp(0), &rng);
         (keyring, key, sealed)
+    }
+
+    #[test]
+    fn a_key_answers_challenges_for_ten_minutes_after_it_was_rotated_out() {
+        let (first, key, sealed) = keyring(1);
+        let (cluster, rng) = (ClusterId(Uuid::nil()), SeededRng::dangerous_from_seed(2));
+        let second = Keyring::rotated(&key, cluster, &sealed, Timestamp(1_000), &rng).unwrap();
+        let third = Keyring::rotated(&key, cluster, &second, Timestamp(500_000), &rng).unwrap();
+        let [second, third] = [second, third].map(|sealed| Keyring::open(&key, cluster, &sealed).unwrap());
+        let is_accepted = |asker: &Keyring, version: u32, now_ms: u64| {
+            let answer = asker.answer_challenge("n1", "n2", b"challenge");
+            third.check_challenge("n1", "n2", b"challenge", (version, &answer), Timestamp(now_ms))
+        };
+        assert!(is_accepted(&first, 1, 601_000) && !is_accepted(&first, 1, 601_001));
+        assert!(is_accepted(&second, 2, 1_100_000) && !is_accepted(&second, 2, 1_100_001));
+        assert!(is_accepted(&third, 3, u64::MAX));
+        for claimed in [0, 2, 3, 4, u32::MAX] {
+            assert!(!is_accepted(&first, claimed, 500_000), "the first key passes for version {claimed}");
+        }
     }
 
     /// As many as `CONCLAVE_NONCES` says: the long run is of 10 000 000 (reference T28).

@@ -42,6 +42,17 @@ struct State {
     unfinished: bool,
 }
 
+/// What a seal epoch in the log has changed at this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EpochEffect {
+    /// Nothing: it was applied before.
+    Known,
+    /// It is new. The node has no keys, or got them after it.
+    New,
+    /// The keys were wiped.
+    Wiped,
+}
+
 /// What an open node holds, for a moment.
 pub(crate) struct Held<'a> {
     pub(crate) keyring: &'a Keyring,
@@ -64,7 +75,7 @@ impl Opened {
 pub(crate) struct Keys {
     state: RwLock<State>,
     is_open: watch::Sender<bool>,
-    /// The keyring that was applied last is under a key that this node has not got.
+    /// This node has keys, but not the key of the keyring that was applied last.
     behind: watch::Sender<bool>,
     /// Keys are there, and a restore is to be finished by them.
     finishing: watch::Sender<bool>,
@@ -131,9 +142,23 @@ impl Keys {
     /// nothing is opened, when the cluster has been sealed since.
     #[must_use]
     pub(crate) fn open(&self, keyring: Keyring, keyring_key: KeyringKey, cluster: ClusterId, epoch: u64) -> bool {
+        self.install(&mut self.write(), keyring, keyring_key, cluster, epoch)
+    }
+
+    /// As [`Keys::open`], but a sealed barrier stays sealed.
+    #[must_use]
+    pub(crate) fn replace(&self, keyring: Keyring, keyring_key: KeyringKey, cluster: ClusterId, epoch: u64) -> bool {
         let mut state = self.write();
+        state.opened.is_some() && self.install(&mut state, keyring, keyring_key, cluster, epoch)
+    }
+
+    fn install(&self, state: &mut State, keyring: Keyring, keyring_key: KeyringKey, cluster: ClusterId, epoch: u64) -> bool {
         if epoch < state.newest_epoch {
             return false;
+        }
+        // Several members may hand over keys at once. Those that come late must not undo what has happened since the first came.
+        if state.opened.is_some() && !self.is_behind() {
+            return true;
         }
         let newest = state.newest_keyring.as_deref().map(|sealed| Keyring::open(&keyring_key, cluster, sealed));
         let is_behind = matches!(newest, Some(Err(_)));
@@ -145,7 +170,7 @@ impl Keys {
         state.opened =
             Some(Opened { keyring, since: None, before: None, ahead: None, keyring_key, next_keyring_key: None, cluster, epoch });
         self.behind.send_replace(is_behind);
-        self.announce(&state);
+        self.announce(state);
         true
     }
 
@@ -216,24 +241,31 @@ impl Keys {
         }
     }
 
-    /// Wipes the keys if they were handed out before `epoch`, and refuses such keys from now on. True if `epoch` is a new one.
-    pub(crate) fn seal_before(&self, epoch: u64) -> bool {
+    /// Wipes the keys if they were handed out before `epoch`, and refuses such keys from now on.
+    pub(crate) fn seal_before(&self, epoch: u64) -> EpochEffect {
         let mut state = self.write();
         let is_new = epoch > state.newest_epoch;
         state.newest_epoch = state.newest_epoch.max(epoch);
         if state.opened.as_ref().is_some_and(|opened| opened.epoch < epoch) {
-            state.opened = None;
-            self.announce(&state);
+            self.wipe(&mut state);
+            return EpochEffect::Wiped;
         }
-        is_new
+        if is_new { EpochEffect::New } else { EpochEffect::Known }
     }
 
-    /// Wipes the keys, whenever they were handed out.
-    pub(crate) fn seal(&self) {
-        let mut state = self.write();
-        if state.opened.take().is_some() {
-            self.announce(&state);
+    /// Wipes the keys, whenever they were handed out. Returns whether there were any.
+    pub(crate) fn seal(&self) -> bool {
+        self.wipe(&mut self.write())
+    }
+
+    fn wipe(&self, state: &mut State) -> bool {
+        let had_keys = state.opened.take().is_some();
+        if had_keys {
+            // In this order: whoever waits for the newest keys must find the node sealed, not up to date.
+            self.announce(state);
+            self.behind.send_replace(false);
         }
+        had_keys
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -245,6 +277,11 @@ impl Keys {
     }
 
     /// Whether the keyring that was applied last is under a key that is still to be got.
+    pub(crate) fn is_behind(&self) -> bool {
+        *self.behind.borrow()
+    }
+
+    /// Follows [`Keys::is_behind`]. Call nothing of [`Keys`] while its value is borrowed: it is changed under their lock.
     pub(crate) fn watch_behind(&self) -> watch::Receiver<bool> {
         self.behind.subscribe()
     }
@@ -277,13 +314,15 @@ mod tests {
     fn keys_from_before_a_seal_do_not_open_what_it_sealed() {
         let keys = Keys::sealed();
         // A ceremony read epoch 1; the seal of epoch 2 is applied before its keys arrive.
-        assert!(keys.seal_before(2));
+        assert_eq!(keys.seal_before(2), EpochEffect::New);
         assert!(!opened(&keys, &rng(), 1).0, "the seal would be undone");
         assert!(!keys.is_open() && keys.with(|_| ()).is_none());
         assert!(opened(&keys, &rng(), 2).0, "a ceremony after the seal opens");
         assert!(keys.is_open());
-        assert!(!keys.seal_before(2), "applied before");
+        assert_eq!(keys.seal_before(2), EpochEffect::Known);
         assert!(keys.is_open());
+        assert_eq!(keys.seal_before(3), EpochEffect::Wiped);
+        assert!(!keys.is_open());
     }
 
     /// What was read just before a rotation was applied, and opens the node just after.
@@ -304,6 +343,19 @@ mod tests {
         keys.renew(&of_next_key, Revision(2));
         assert!(keys.open(older, key(1), CLUSTER, 1));
         assert!(*keys.watch_behind().borrow());
+    }
+
+    #[test]
+    fn keys_that_come_late_replace_no_newer_ones_and_undo_no_seal() {
+        let (keys, rng) = (Keys::sealed(), rng());
+        let (_, first) = opened(&keys, &rng, 1);
+        let rekeyed = Keyring::resealed(&key(1), &key(2), CLUSTER, &first, &rng).unwrap();
+        let replace = |byte: u8, sealed: &[u8]| keys.replace(Keyring::open(&key(byte), CLUSTER, sealed).unwrap(), key(byte), CLUSTER, 1);
+        keys.renew(&rekeyed, Revision(2));
+        assert!(replace(2, &rekeyed) && !keys.is_behind());
+        assert!(replace(1, &first) && !keys.is_behind(), "the old key is back");
+        keys.seal();
+        assert!(!replace(2, &rekeyed) && !keys.is_open());
     }
 
     #[test]

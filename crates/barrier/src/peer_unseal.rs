@@ -242,8 +242,9 @@ impl Barrier {
             }
             match self.inner.members.peers.keyring_key(Arc::clone(&peer), peer::KeyringKeyRequest::default()).await {
                 Ok(given) => {
-                    let handed = peer::HandOverRequest { keyring_key: given.keyring_key, seal_epoch: given.seal_epoch };
-                    match self.take_keys(&handed, false) {
+                    let handed =
+                        peer::HandOverRequest { keyring_key: given.keyring_key, seal_epoch: given.seal_epoch, only_if_open: false };
+                    match self.take_keys(&handed) {
                         Ok(()) => {
                             tracing::info!(from = %peer.id, "opened by a peer (rejoin)");
                             self.journal(Entry::new(Act::Rejoined { from: peer.id.clone() }));

@@ -14,8 +14,7 @@ use types::{ClusterId, Index, NodeId};
 
 use crate::apply_observer::ApplyObserver;
 use crate::barrier::Barrier;
-use crate::ceremony::Event;
-use crate::journal::{Act, Entry, SealScope};
+use crate::journal::{Act, Entry};
 use crate::keyring::{Keyring, KeyringError, order_message};
 
 /// So many entries after the cluster begins to ask for proofs there may still be some without: they were on their way.
@@ -32,7 +31,7 @@ impl ProposalKeys for ApplyObserver {
         match self.keys.with(|keyring| keyring.check_proof(proven)) {
             None => Verdict::Sealed,
             // The newest keyring is still to be got.
-            Some(Verdict::NewerKey) if *self.keys.watch_behind().borrow() => Verdict::Sealed,
+            Some(Verdict::NewerKey) if self.keys.is_behind() => Verdict::Sealed,
             Some(verdict) => verdict,
         }
     }
@@ -47,8 +46,7 @@ impl ProposalKeys for ApplyObserver {
             "THE LOG HOLDS WHAT NO MEMBER WITH THE KEYS HAS PROPOSED: this node is sealed (a sealed member is in other hands: find it by the \
              traces of the others, remove it, and restore a snapshot from before)"
         );
-        self.keys.seal();
-        self.feed(Event::Sealed);
+        self.seal_itself(&format!("entry {index} of its log was proposed by no member with the keys"));
     }
 }
 
@@ -137,12 +135,9 @@ impl Barrier {
                 () = self.inner.stop.cancelled() => return,
                 waited = open.wait_for(|open| *open) => if waited.is_err() { return },
             }
-            let (was_behind, newest) = (*behind.borrow(), self.with_keyring(Keyring::newest));
+            let (was_behind, newest) = (self.keys().is_behind(), self.with_keyring(Keyring::newest));
             if let Some(index) = self.inner.raft.find_forged().await {
-                self.inner.sealing_here.note();
                 self.inner.apply_observer.found_forged(index);
-                let outcome = format!("done by itself: entry {index} of its log was proposed by no member with the keys");
-                self.journal(Entry::new(Act::Sealed { scope: SealScope::Node }).outcome(outcome));
             }
             // It may have been behind, and have caught up, while it looked.
             if self.with_keyring(Keyring::newest) != newest {

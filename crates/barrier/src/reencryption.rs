@@ -197,6 +197,7 @@ impl Barrier {
 
     /// On the leader, while it is open: carries out what was asked for.
     pub(crate) async fn reencrypt_when_asked(&self) {
+        let mut last_seen_ms = None;
         loop {
             tokio::select! {
                 biased;
@@ -212,6 +213,10 @@ impl Barrier {
                 continue;
             };
             if asked.requested_ms == 0 || asked.finished_ms != 0 {
+                continue;
+            }
+            // Wait for one more look. After a rekey the other members need time to get the new keys, or the re-encryption seals them.
+            if last_seen_ms.replace(asked.requested_ms) != Some(asked.requested_ms) {
                 continue;
             }
             match self.reencrypt(&asked).await {

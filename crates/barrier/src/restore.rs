@@ -680,7 +680,7 @@ impl Barrier {
                 Ok(None) => {}
                 Err(error @ (RestoreError::NotAuthentic | RestoreError::BackupArchive(_) | RestoreError::NoCluster(_))) => {
                     let undone = self.put_back().await;
-                    self.keys().seal();
+                    self.inner.apply_observer.seal_itself("the restored snapshot was changed");
                     match undone {
                         Ok(()) => {
                             tracing::error!(%error, "THE RESTORED SNAPSHOT WAS CHANGED: the records that it had replaced are back (unseal with their shares)")

@@ -4,7 +4,6 @@
 //! a cluster without a quorum can be sealed. A sealed leader hands leadership to an open member.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,41 +50,28 @@ pub enum SealedState {
 #[error("the caller did not show that it is open, or that a holder of a share wants this")]
 pub struct OrderRefused;
 
-/// Whether somebody seals from here: the act is written down where it was asked for, and not again when the keys are gone.
-#[derive(Default)]
-pub(crate) struct SealingHere(AtomicBool);
-
-impl SealingHere {
-    pub(crate) fn note(&self) {
-        self.0.store(true, Ordering::Release);
-    }
-
-    fn take(&self) -> bool {
-        self.0.swap(false, Ordering::AcqRel)
-    }
-}
-
 impl Barrier {
     /// Seals this node at once, and every other: those that can be reached are asked, and an entry in the log, at which each wipes its keys,
     /// tells the others. Without a quorum there is no such entry. Tells what became of each.
     ///
     /// When the call is dropped half-way, the sealing goes on: this node is sealed in any case.
     pub async fn seal(&self, by: &str) -> Vec<SealedNode> {
-        let (barrier, by) = (self.clone(), by.to_owned());
+        let (barrier, actor) = (self.clone(), by.to_owned());
         let sealing = self.inner.tasks.spawn(async move {
             // After a rekey this node may not have the new keys yet, and the other nodes refuse a request that is signed with the old ones.
             let mut behind = barrier.keys().watch_behind();
             let _ = tokio::time::timeout(NEW_KEYS_MAX, behind.wait_for(|behind| !*behind)).await;
-            barrier.inner.sealing_here.note();
             // The requests to the other nodes are signed with the keys, so they are made before the keys are wiped.
             let (order, orders) = (barrier.order_seal(), barrier.orders_to_seal());
             barrier.wipe();
-            barrier.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).actor(&by));
+            barrier.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).actor(&actor));
             barrier.seal_others(order, orders).await
         });
         let nodes = sealing.await.unwrap_or_default();
         // Keys that a ceremony handed over before the entry was applied are gone as well.
-        self.keys().seal();
+        if self.keys().seal() {
+            self.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).actor(by));
+        }
         tracing::info!(all = nodes.iter().all(|node| node.state == SealedState::Confirmed), "sealed");
         nodes
     }
@@ -97,7 +83,6 @@ impl Barrier {
         let (barrier, by) = (self.clone(), by.to_owned());
         let sealing = self.inner.tasks.spawn(async move {
             let mark = barrier.mark_of_seal().await;
-            barrier.inner.sealing_here.note();
             barrier.wipe();
             barrier.journal(Entry::new(Act::Sealed { scope: SealScope::Node }).actor(&by));
             tracing::info!("sealed, this node only");
@@ -108,23 +93,6 @@ impl Barrier {
         });
         if sealing.await.is_err() {
             self.wipe();
-        }
-    }
-
-    /// Writes down that this node was sealed from elsewhere.
-    pub(crate) async fn journal_seals(&self) {
-        let mut open = self.watch_open();
-        loop {
-            for wanted in [true, false] {
-                tokio::select! {
-                    biased;
-                    () = self.inner.stop.cancelled() => return,
-                    waited = open.wait_for(|open| *open == wanted) => if waited.is_err() { return },
-                }
-            }
-            if !self.inner.sealing_here.take() {
-                self.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).outcome("done, as another node was asked"));
-            }
         }
     }
 
@@ -209,9 +177,9 @@ impl Barrier {
         if !self.is_ordered(caller, OrderedAct::Seal(request.seal_epoch), &request.order) {
             return Err(OrderRefused);
         }
-        if !self.is_sealed() {
-            self.inner.sealing_here.note();
-            self.wipe();
+        // The entry in the log may come at the same moment: only what wipes the keys is journaled.
+        if self.keys().seal() {
+            self.feed(Event::Sealed);
             self.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).caller(caller));
         } else if !self.ceremony().progress(Purpose::Unseal).numbers.is_empty() {
             self.wipe();

@@ -11,27 +11,31 @@ use std::time::Duration;
 use bytes::Bytes;
 use crypto::rng::generate_bytes;
 use crypto::{KeyringKey, RootKey, Share, constant_time_eq};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::future::join_all;
 use proto::peer;
 use raft::Peer;
-use storage::ProofKey;
 use types::NodeId;
 
 use crate::barrier::{Barrier, SealStatus};
 use crate::ceremony::driver::{ShareError, UnsealOptions};
 use crate::ceremony::{Event, Purpose};
-use crate::journal::{Act, Entry, OpenedBy, SealScope};
+use crate::journal::{Act, Entry, OpenedBy};
 use crate::keyring::Keyring;
+use crate::keys::Keys;
+use crate::peers::PeerCallError;
 use crate::records::{RecordError, Records};
 
 /// How long the coordinator tries to hand the keys to a member that does not answer.
 const HAND_OVER_MAX: Duration = Duration::from_secs(30);
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(200);
-/// How long the answer to the last share waits for the keys to be handed to this node.
+/// How long the answer to the last share waits for the keys to be handed to this node, and how long the key of a rekey is offered.
 const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
 /// How often a sealed leader looks whether another member could lead, and a node behind asks for the keys again.
 pub(crate) const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// How long a node asks for the keys of a rekey before it seals itself, in units of [`LOOK_PAUSE`]. Longer than a call to a silent member takes.
+const CATCH_UP_PAUSES_MAX: u32 = 20;
+/// How long it waits before it asks a member again that has refused. That member journals each refusal.
+const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// Why keys that a peer handed over were not taken.
 #[derive(Debug, thiserror::Error)]
@@ -39,8 +43,8 @@ pub enum HandOverError {
     /// This replica has not come so far yet.
     #[error("this replica has not applied what the coordinator has")]
     NotYet,
-    /// The cluster has been sealed since.
-    #[error("the cluster has been sealed since")]
+    /// The cluster, or this node, has been sealed since.
+    #[error("the cluster, or this node, has been sealed since")]
     Stale,
     /// Not the key of this cluster's keyring.
     #[error("not the key of this cluster's keyring")]
@@ -96,7 +100,7 @@ pub enum KeyRefusal {
 
 impl KeyRefusal {
     /// Whether another ask, or another node, may have another answer.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub fn is_passing(&self) -> bool {
         matches!(self, KeyRefusal::NotHere | KeyRefusal::NotReached)
     }
 }
@@ -160,7 +164,8 @@ impl Barrier {
         let keyring_key = root.derive_keyring_key();
         let cluster = records.seals.cluster_id;
         let keyring = Keyring::open(&keyring_key, cluster, &records.keyring)?;
-        if self.is_sealed() {
+        // An open node that has missed a rekey needs the new key too: the old one would open no other member.
+        if self.is_sealed() || self.keys().is_behind() {
             if !self.keys().open(keyring, keyring_key, cluster, records.epoch) {
                 return Err(ShareError::SealedMeanwhile);
             }
@@ -174,7 +179,7 @@ impl Barrier {
                 self.journal(Entry::new(Act::LeftOut { member: peer.id.clone() }));
                 unwanted.push(peer);
             } else {
-                self.inner.tasks.spawn(async move { barrier.hand_over(peer, epoch).await });
+                self.inner.tasks.spawn(async move { barrier.hand_over(peer, epoch, false).await });
             }
         }
         let barrier = self.clone();
@@ -183,7 +188,9 @@ impl Barrier {
     }
 
     /// Hands the keys to a member, again and again until it has taken them, the time is over, or the cluster is sealed.
-    async fn hand_over(&self, peer: Arc<Peer>, epoch: u64) {
+    ///
+    /// `only_if_open`: the member has asked for the key of a rekey. It asks again if need be, so the time is short.
+    async fn hand_over(&self, peer: Arc<Peer>, epoch: u64, only_if_open: bool) {
         if self.is_left_out(&peer) {
             return tracing::warn!(member = %peer.id, "a holder of a share has left it out: it gets no keys (remove it: conclave operator members remove)");
         }
@@ -191,7 +198,7 @@ impl Barrier {
             // EXPOSE: the key of the keyring goes to a member of the cluster, under mutual TLS that ends there.
             let request = || {
                 let key = self.keys().with_all(|held| (held.epoch <= epoch).then(|| Bytes::copy_from_slice(held.keyring_key.expose())));
-                key.flatten().map(|keyring_key| peer::HandOverRequest { keyring_key, seal_epoch: epoch })
+                key.flatten().map(|keyring_key| peer::HandOverRequest { keyring_key, seal_epoch: epoch, only_if_open })
             };
             while let Some(request) = request() {
                 match self.inner.members.peers.hand_over(Arc::clone(&peer), request).await {
@@ -201,15 +208,18 @@ impl Barrier {
                 tokio::time::sleep(HAND_OVER_PAUSE).await;
             }
         };
+        let time_max = if only_if_open { HAND_OVER_WAIT } else { HAND_OVER_MAX };
         tokio::select! {
             biased;
             () = self.inner.stop.cancelled() => {}
-            () = tokio::time::sleep(HAND_OVER_MAX) => tracing::warn!(peer = %peer.id, "it did not take the keys in time and stays sealed"),
+            () = tokio::time::sleep(time_max) => tracing::warn!(peer = %peer.id, "it did not take the keys in time"),
             () = attempts => {}
         }
     }
 
     /// Gets the key of a keyring that another node has rekeyed, from any open member.
+    ///
+    /// If none gives it in time, this node seals itself. Left open, it would look healthy and read no new record.
     pub(crate) async fn catch_up(&self) {
         let mut behind = self.keys().watch_behind();
         loop {
@@ -218,49 +228,55 @@ impl Barrier {
                 () = self.inner.stop.cancelled() => return,
                 waited = behind.wait_for(|behind| *behind) => if waited.is_err() { return },
             }
-            if self.is_sealed() || self.ask_for_keys().await {
-                tracing::debug!("the key of the newest keyring is at hand, or the node is sealed");
-            } else if self.is_too_far_behind() && tokio::time::timeout(HAND_OVER_WAIT, behind.wait_for(|behind| !*behind)).await.is_err() {
-                // Keys that it had asked for in time have not come either. Left open, it would look healthy and read no new record.
-                tracing::error!("this node has missed a rekey and a later change of the keyring: it is sealed, and has to be unsealed");
-                self.inner.sealing_here.note();
-                self.keys().seal();
-                self.feed(Event::Sealed);
-                self.journal(Entry::new(Act::Sealed { scope: SealScope::Node }).outcome("done by itself: it has missed new keys"));
-            }
+            let missed = self.with_keyring(Keyring::newest);
+            // Several short sleeps, so that a process that was paused still has time to ask.
+            let patience = async {
+                for _ in 0..CATCH_UP_PAUSES_MAX {
+                    tokio::time::sleep(LOOK_PAUSE).await;
+                }
+            };
             tokio::select! {
                 biased;
                 () = self.inner.stop.cancelled() => return,
-                () = tokio::time::sleep(HAND_OVER_PAUSE) => {}
+                _ = behind.wait_for(|behind| !*behind) => continue,
+                () = patience => {}
+                () = self.keep_asking_for_keys() => {}
+            }
+            // With other keys it has caught up meanwhile, and is behind the next rekey.
+            if self.with_keyring(Keyring::newest) == missed {
+                tracing::error!("no member has given this node the keys of the last rekey: it is sealed, and has to be unsealed");
+                self.inner.apply_observer.seal_itself("no member has given it the keys of the last rekey");
             }
         }
     }
 
-    /// Whether this node is two or more key versions behind. Other members then refuse to give it the new keys (ADR 35).
-    fn is_too_far_behind(&self) -> bool {
-        let record = self.inner.raft.local().ok().and_then(|table| ProofKey::of_table(&*table).ok().flatten());
-        let own = self.with_keyring(|keyring| keyring.newest().version);
-        record.zip(own).is_some_and(|((record, _), own)| record.key_version.saturating_sub(own) > 1)
-    }
-
-    /// Asks one member after another, but does not wait long for one that is silent.
-    pub(crate) async fn ask_for_keys(&self) -> bool {
-        let mut asks = FuturesUnordered::new();
-        for peer in self.inner.members.others() {
-            asks.push(self.ask_member_for_keys(peer));
-            if tokio::time::timeout(HAND_OVER_PAUSE, asks.next()).await == Ok(Some(true)) {
-                return true;
+    /// Asks each member independently, so that a silent one delays no other. Ends at once if there is no other member, and otherwise never.
+    async fn keep_asking_for_keys(&self) {
+        let ask = async |peer: Arc<Peer>| {
+            loop {
+                let pause = match self.ask_member_for_keys(&peer).await {
+                    // The keys may be on their way to this node's address.
+                    Ok(()) => LOOK_PAUSE,
+                    Err(PeerCallError::Lost(why)) => {
+                        tracing::debug!(from = %peer.id, why, "ask for the keys of the last rekey");
+                        HAND_OVER_PAUSE
+                    }
+                    Err(PeerCallError::Refused(why)) => {
+                        tracing::warn!(from = %peer.id, why, "a member refuses this node the keys of the last rekey");
+                        REFUSED_PAUSE
+                    }
+                };
+                tokio::time::sleep(pause).await;
             }
-        }
-        asks.any(std::future::ready).await
+        };
+        join_all(self.inner.members.others().into_iter().map(ask)).await;
     }
 
-    async fn ask_member_for_keys(&self, peer: Arc<Peer>) -> bool {
+    async fn ask_member_for_keys(&self, peer: &Arc<Peer>) -> Result<(), PeerCallError> {
         let this = self.inner.members.facts.node_id.as_str();
+        let ask = |request| self.inner.members.peers.keyring_key(Arc::clone(peer), request);
         let challenge = if self.has_proofs() {
-            let request = peer::KeyringKeyRequest { asks_for_challenge: true, ..Default::default() };
-            let Ok(answer) = self.inner.members.peers.keyring_key(Arc::clone(&peer), request).await else { return false };
-            Some(answer.challenge)
+            Some(ask(peer::KeyringKeyRequest { asks_for_challenge: true, ..Default::default() }).await?.challenge)
         } else {
             None
         };
@@ -268,36 +284,32 @@ impl Barrier {
             Some(challenge) => keyring.answer_challenge(this, peer.id.as_str(), challenge),
             None => keyring.peer_proof(this, peer.id.as_str()),
         };
-        let Some((proof, key_version)) = self.keys().with(|keyring| (prove(keyring), keyring.newest().version)) else { return false };
-        let request = peer::KeyringKeyRequest { proof: Bytes::copy_from_slice(&proof), key_version, asks_for_challenge: false };
-        let Ok(answer) = self.inner.members.peers.keyring_key(Arc::clone(&peer), request).await else { return false };
-        if answer.keyring_key.is_empty() {
-            // They are on their way to this node's address.
-            let mut behind = self.keys().watch_behind();
-            let caught_up = tokio::time::timeout(LOOK_PAUSE, behind.wait_for(|behind| !*behind)).await;
-            return matches!(caught_up, Ok(Ok(_)));
-        }
-        let handed = peer::HandOverRequest { keyring_key: answer.keyring_key, seal_epoch: answer.seal_epoch };
-        match self.take_keys(&handed, true) {
-            Ok(()) => {
-                tracing::info!(from = %peer.id, "took the keys of the newest keyring");
-                return true;
+        let Some((proof, key_version)) = self.keys().with(|keyring| (prove(keyring), keyring.newest().version)) else { return Ok(()) };
+        let answer = ask(peer::KeyringKeyRequest { proof: Bytes::copy_from_slice(&proof), key_version, asks_for_challenge: false }).await?;
+        // Only below feature level 3 does the answer itself hold the key.
+        if !answer.keyring_key.is_empty() {
+            let handed = peer::HandOverRequest { keyring_key: answer.keyring_key, seal_epoch: answer.seal_epoch, only_if_open: true };
+            match self.take_keys(&handed) {
+                Ok(()) => tracing::info!(from = %peer.id, "took the keys of the newest keyring"),
+                Err(error) => tracing::debug!(from = %peer.id, %error, "take the keys of the newest keyring"),
             }
-            Err(error) => tracing::debug!(from = %peer.id, %error, "take the keys of the newest keyring"),
         }
-        false
+        Ok(())
     }
 
     /// What the coordinator asks: takes the keys, if they are this cluster's and nobody has sealed it since.
     pub fn peer_hand_over(&self, caller: &NodeId, request: &peer::HandOverRequest) -> Result<(), HandOverError> {
         if self.is_sealed() {
-            self.take_keys(request, false)?;
+            self.take_keys(request)?;
             tracing::info!(from = %caller, "unsealed by a member");
             self.journal(Entry::new(Act::Opened { by: OpenedBy::HandOver { from: caller.clone() } }));
-        } else if *self.keys().watch_behind().borrow() {
+        } else if self.keys().is_behind() {
             // Asked for, after a rekey that another member has finished.
-            self.take_keys(request, true)?;
+            self.take_keys(&peer::HandOverRequest { only_if_open: true, ..request.clone() })?;
             tracing::info!(from = %caller, "took the keys of the newest keyring");
+            return Ok(());
+        } else if request.only_if_open {
+            // Another member was faster.
             return Ok(());
         } else {
             // Who has no keys to hand over has no shares thrown away either.
@@ -309,8 +321,8 @@ impl Barrier {
         Ok(())
     }
 
-    /// Takes keys that a member handed over; `is_open`: in place of older ones, and only while the node is open.
-    pub(crate) fn take_keys(&self, request: &peer::HandOverRequest, is_open: bool) -> Result<(), HandOverError> {
+    /// Takes keys that a member handed over.
+    pub(crate) fn take_keys(&self, request: &peer::HandOverRequest) -> Result<(), HandOverError> {
         let keyring_key = KeyringKey::from_slice(&request.keyring_key).ok_or(HandOverError::Wrong)?;
         let records = self.records_here()?.ok_or(HandOverError::NotYet)?;
         match request.seal_epoch.cmp(&records.epoch) {
@@ -322,10 +334,8 @@ impl Barrier {
         records.seals.check(&keyring_key).map_err(|_| HandOverError::Wrong)?;
         let cluster = records.seals.cluster_id;
         let keyring = Keyring::open(&keyring_key, cluster, &records.keyring).map_err(|_| HandOverError::Wrong)?;
-        if is_open && self.is_sealed() {
-            return Err(HandOverError::Stale);
-        }
-        if self.keys().open(keyring, keyring_key, cluster, request.seal_epoch) { Ok(()) } else { Err(HandOverError::Stale) }
+        let take = if request.only_if_open { Keys::replace } else { Keys::open };
+        if take(self.keys(), keyring, keyring_key, cluster, request.seal_epoch) { Ok(()) } else { Err(HandOverError::Stale) }
     }
 
     /// What an open node asks that has not got the key of the newest keyring, with a proof that it is open; without one, what a node asks
@@ -335,7 +345,7 @@ impl Barrier {
         caller: &NodeId,
         request: &peer::KeyringKeyRequest,
     ) -> Result<peer::KeyringKeyResponse, KeyRefusal> {
-        if *self.keys().watch_behind().borrow() {
+        if self.keys().is_behind() {
             return Err(KeyRefusal::NotHere);
         }
         if request.asks_for_challenge {
@@ -371,7 +381,7 @@ impl Barrier {
                 self.journal(Entry::new(Act::KeysGiven { to: caller.clone() }));
                 if has_proofs {
                     let (barrier, epoch) = (self.clone(), given.seal_epoch);
-                    self.inner.tasks.spawn(async move { barrier.hand_over(member, epoch).await });
+                    self.inner.tasks.spawn(async move { barrier.hand_over(member, epoch, true).await });
                 }
                 Ok(given)
             }

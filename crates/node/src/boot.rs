@@ -246,7 +246,7 @@ async fn start_and_serve(config: Config, signals: Signals) -> Result<(), RunErro
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
     let journal = FileJournal::open(Arc::clone(&disk), &data_dir.journal(), data_dir.node(), data_dir.cluster(), Arc::clone(&clock))?;
     let journal: Arc<dyn Journal> = Arc::new(journal);
-    let apply_observer = ApplyObserver::new();
+    let apply_observer = ApplyObserver::new(Arc::clone(&journal));
     let raft = recovery::start(&config, &data_dir, |state| {
         raft_runtime.run(Raft::start(Parts {
             node_id: config.storage.node_id.clone(),
@@ -276,7 +276,6 @@ async fn start_and_serve(config: Config, signals: Signals) -> Result<(), RunErro
         clock: Arc::clone(&clock),
         facts: own,
         opening,
-        journal: Arc::clone(&journal),
         operations_max: None,
         raise_after: config.feature_level_raise_after,
     });

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use backend::{Answer, Body, Error};
-use barrier::{ApplyObserver, Barrier, ConfiguredSeals, FileJournal, NodeFacts, Seal};
+use barrier::{ApplyObserver, Barrier, ConfiguredSeals, FileJournal, Journal, NodeFacts, Seal};
 use crypto::{Rng, SeededRng};
 use raft::{Compaction, Flushing, Member, Parts, Raft, ReadConsistency, Timing};
 use serde_json::json;
@@ -53,6 +53,8 @@ pub struct Life {
     pub raft: Raft,
     /// The barrier.
     pub barrier: Barrier,
+    /// What was done to the keys at this node.
+    pub journal: Arc<dyn Journal>,
     /// Cancelled at the crash: whatever waits for this process waits in vain.
     pub down: CancellationToken,
     table: Arc<WitnessedTable>,
@@ -115,8 +117,9 @@ impl Node {
         let table = Arc::new(WitnessedTable::new(self.id.clone(), witness.clone()));
         let journal =
             FileJournal::open(Arc::clone(&disk), &data_dir.journal(), &self.id, None, Arc::clone(&clock) as Arc<dyn types::Clock>)?;
+        let journal: Arc<dyn Journal> = Arc::new(journal);
         let log_options = LogOptions { segment_bytes: SEGMENT_BYTES, ..LogOptions::default() };
-        let apply_observer = ApplyObserver::new();
+        let apply_observer = ApplyObserver::new(Arc::clone(&journal));
         let raft = Raft::start(Parts {
             node_id: self.id.clone(),
             timing: fate.timing,
@@ -144,7 +147,6 @@ impl Node {
             clock: Arc::clone(&clock) as Arc<dyn types::Clock>,
             facts,
             opening: barrier::Opening { seals: ConfiguredSeals { current: fate.seals, ..ConfiguredSeals::default() }, rejoin: None },
-            journal: Arc::new(journal),
             operations_max: fate.operations_max,
             raise_after: fate.raise_after,
         });
@@ -156,6 +158,7 @@ impl Node {
         let life = Arc::new(Life {
             raft: raft.clone(),
             barrier: barrier.clone(),
+            journal,
             down: down.clone(),
             table,
             service: Mutex::new(None),

@@ -392,7 +392,11 @@ impl Barrier {
         self.check_levels(candidate.feature_levels)?;
         let entry = Entry::new(Act::NodeJoined { member: id.clone(), key: candidate.key.pin().to_string(), by }).remote(Some(remote));
         // First: nobody becomes a member without a record of it.
-        self.inner.journal.record(entry).map_err(|error| JoinRefusal::NotNow(format!("no record of it can be made ({error})")))?;
+        self.inner
+            .apply_observer
+            .journal
+            .record(entry)
+            .map_err(|error| JoinRefusal::NotNow(format!("no record of it can be made ({error})")))?;
         let change = MemberChange::Add { id: id.clone(), member: Member { non_voter: candidate.non_voter, ..member.clone() } };
         let changing = self.inner.raft.change_members(change, ChangeOptions::default());
         match tokio::time::timeout(TAKE_IN_MAX, changing).await {

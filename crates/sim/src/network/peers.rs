@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use barrier::{CeremonyPeers, PeerCallError};
@@ -288,15 +289,23 @@ impl CeremonyPeers for SimPeers {
         request: peer::KeyringKeyRequest,
     ) -> BoxFuture<'static, Result<peer::KeyringKeyResponse, PeerCallError>> {
         let caller = self.from.clone();
+        let is_passing = Arc::new(AtomicBool::new(false));
+        let noted = Arc::clone(&is_passing);
         let called = self.call(&to, "keyring_key", CEREMONY_TIMEOUT, request, move |endpoint, request| async move {
             let answer = endpoint.barrier.peer_keyring_key(&caller, &request).await;
+            noted.store(answer.as_ref().is_err_and(barrier::KeyRefusal::is_passing), Ordering::Relaxed);
             // Who has a member's key for its peers and an old keyring could ask as well: open members get the keys at their address.
             let is_told = matches!(&answer, Ok(answer) if !answer.keyring_key.is_empty());
             let has_proofs = endpoint.barrier.peer_status().feature_level >= storage::feature_level::PROOF_LEVEL.0;
             assert!(!is_told || request.proof.is_empty() || !has_proofs, "the answer to {caller} holds the key of the keyring");
             answer
         });
-        async move { called.await.map_err(peer_call_error) }.boxed()
+        // As over gRPC: a refusal that may pass counts as no answer.
+        let as_over_grpc = move |error| match peer_call_error(error) {
+            PeerCallError::Refused(why) if is_passing.load(Ordering::Relaxed) => PeerCallError::Lost(why),
+            error => error,
+        };
+        async move { called.await.map_err(as_over_grpc) }.boxed()
     }
 
     fn hand_over(&self, to: Arc<Peer>, request: peer::HandOverRequest) -> BoxFuture<'static, Result<(), PeerCallError>> {

@@ -280,32 +280,142 @@ fn until_the_new_shares_have_come_back_the_old_ones_open_and_a_cancelled_rekey_l
     });
 }
 
+/// Enters the first two new shares at one node, which puts them in force. Only that node has the new key then.
+async fn finish_rekey_at(cluster: &Cluster, at: usize, new: &Texts, nonce: Uuid) {
+    for text in &new[..2] {
+        done("verify", async || match barrier(cluster, at).verify_share_of_rekey(nonce, share(text)).await {
+            Ok(_) | Err(ActError::NotUnderWay { .. } | ActError::Share(ShareError::Repeated { .. })) => Ok(()),
+            Err(error) => Err(error),
+        })
+        .await;
+    }
+}
+
+/// The version of each node's newest key; `None` for a sealed node.
+fn versions(cluster: &Cluster) -> [Option<u32>; 3] {
+    [0, 1, 2].map(|at| barrier(cluster, at).with_keyring(|keyring| keyring.newest().version))
+}
+
+/// Scope and outcome of each seal in a node's journal.
+fn seals_in_journal(cluster: &Cluster, at: usize) -> Vec<String> {
+    let lines = life(cluster, at).journal.after(0, 1000).expect("the journal can be read");
+    let seals = lines.iter().filter(|line| line.act == "sealed");
+    seals.map(|line| format!("{}: {}", line.text("scope").unwrap_or_default(), line.outcome)).collect()
+}
+
 #[test]
-fn a_node_that_was_cut_off_from_a_rekey_and_a_rotation_seals_itself_and_can_be_unsealed() {
+fn a_node_that_was_cut_off_from_a_rekey_and_a_rotation_gets_the_new_keys() {
     with_cluster(14, async |cluster| {
-        let old = cluster.shares();
-        let leader = cluster.leader().expect("a healthy cluster has a leader");
-        let (new, nonce) = rekeyed(cluster, &old, &split(3, 2)).await;
-        let away = (leader + 1) % 3;
-        for other in [leader, (leader + 2) % 3] {
-            cluster.network.cut(&cluster.nodes[away].id, &cluster.nodes[other].id);
-            cluster.network.cut(&cluster.nodes[other].id, &cluster.nodes[away].id);
-        }
-        for text in &new[..2] {
-            done("verify", async || match barrier(cluster, leader).verify_share_of_rekey(nonce, share(text)).await {
-                Ok(_) | Err(ActError::NotUnderWay { .. } | ActError::Share(ShareError::Repeated { .. })) => Ok(()),
-                Err(error) => Err(error),
-            })
-            .await;
-        }
-        sleep(Duration::from_secs(1)).await;
+        let (new, nonce) = rekeyed(cluster, &cluster.shares(), &split(3, 2)).await;
+        let [away, _, leader] = roles(cluster);
+        cut_off(cluster, away);
+        finish_rekey_at(cluster, leader, &new, nonce).await;
         done("rotate", async || barrier(cluster, leader).rotate("a test").await).await;
         cluster.network.heal();
-        sleep(Duration::from_secs(20)).await;
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(versions(cluster), [Some(3); 3]);
+    });
+}
+
+#[test]
+fn a_node_that_comes_back_too_long_after_a_rekey_seals_itself_and_can_be_unsealed() {
+    with_cluster(15, async |cluster| {
+        let (new, nonce) = rekeyed(cluster, &cluster.shares(), &split(3, 2)).await;
+        let [away, _, leader] = roles(cluster);
+        cut_off(cluster, away);
+        finish_rekey_at(cluster, leader, &new, nonce).await;
+        sleep(Duration::from_secs(1)).await;
+        cluster.nodes.iter().for_each(|node| node.clock.jump(11 * 60 * 1000));
+        cluster.network.heal();
+        sleep(Duration::from_secs(30)).await;
         assert_eq!((0..3).filter(|at| barrier(cluster, *at).is_sealed()).collect::<Vec<_>>(), [away]);
-        cluster.set_shares(new);
-        cluster.heal().await.unwrap();
-        cluster.check_convergence().await.unwrap();
+        assert_eq!(seals_in_journal(cluster, away), ["node: done by itself: no member has given it the keys of the last rekey"]);
+        open_with(cluster, &new, 2).await;
+        assert_eq!(versions(cluster), [Some(2); 3]);
+    });
+}
+
+/// Finishes a rekey at a follower, which crashes before it has given the new key to anybody. Returns the new shares and that node.
+async fn lose_the_only_new_key(cluster: &mut Cluster) -> (Texts, usize) {
+    let (new, nonce) = rekeyed(cluster, &cluster.shares(), &split(3, 2)).await;
+    let [holder, other, leader] = roles(cluster);
+    finish_rekey_at(cluster, holder, &new, nonce).await;
+    cluster.crash(holder).await.expect("it ran");
+    sleep(Duration::from_secs(1)).await;
+    for at in [other, leader] {
+        assert_eq!(barrier(cluster, at).with_keyring(|keyring| keyring.newest().version), Some(1), "node {at} was given the key in time");
+    }
+    (new, holder)
+}
+
+#[test]
+fn nodes_seal_themselves_when_the_only_one_with_the_new_key_is_gone() {
+    with_cluster(16, async |cluster| {
+        let (new, holder) = lose_the_only_new_key(cluster).await;
+        sleep(Duration::from_secs(30)).await;
+        assert!((0..3).filter(|at| *at != holder).all(|at| barrier(cluster, at).is_sealed()));
+        cluster.restart(holder).await.unwrap();
+        open_with(cluster, &new, 2).await;
+        assert_eq!(versions(cluster), [Some(2); 3]);
+    });
+}
+
+#[test]
+fn the_new_shares_open_a_member_while_the_leader_still_has_the_old_key() {
+    with_cluster(16, async |cluster| {
+        let (new, holder) = lose_the_only_new_key(cluster).await;
+        cluster.restart(holder).await.unwrap();
+        sleep(Duration::from_secs(2)).await;
+        open_with(cluster, &new, 2).await;
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(versions(cluster), [Some(2); 3]);
+    });
+}
+
+#[test]
+fn a_silent_member_does_not_keep_a_node_from_the_new_keys() {
+    with_cluster(17, async |cluster| {
+        let (new, nonce) = rekeyed(cluster, &cluster.shares(), &split(3, 2)).await;
+        let [asker, silent, leader] = roles(cluster);
+        cut_off(cluster, silent);
+        finish_rekey_at(cluster, leader, &new, nonce).await;
+        sleep(Duration::from_millis(150)).await;
+        assert_eq!(versions(cluster)[asker], Some(2));
+    });
+}
+
+#[test]
+fn the_key_of_a_rekey_does_not_open_a_node_that_was_sealed_after_it_had_asked() {
+    // The seal comes before, while and after the key is on its way.
+    for delay_ms in 0..20 {
+        with_cluster(19, async |cluster| {
+            let (new, nonce) = rekeyed(cluster, &cluster.shares(), &split(3, 2)).await;
+            let [asker, _, leader] = roles(cluster);
+            finish_rekey_at(cluster, leader, &new, nonce).await;
+            sleep(Duration::from_millis(delay_ms)).await;
+            barrier(cluster, asker).seal_this_node("a test").await;
+            sleep(Duration::from_secs(1)).await;
+            assert!(barrier(cluster, asker).is_sealed(), "sealed after {delay_ms} ms");
+        });
+    }
+}
+
+#[test]
+fn a_seal_of_the_cluster_is_journaled_once_at_each_node() {
+    with_cluster(18, async |cluster| {
+        let [away, _, leader] = roles(cluster);
+        // A node that is sealed twice must still journal the next seal.
+        for _ in 0..2 {
+            barrier(cluster, away).seal_this_node("a test").await;
+        }
+        open_with(cluster, &cluster.shares(), 3).await;
+        let before = seals_in_journal(cluster, away).len();
+        cut_off(cluster, away);
+        barrier(cluster, leader).seal("a test").await;
+        cluster.network.heal();
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(seals_in_journal(cluster, away)[before..], ["cluster: done, as another node was asked"]);
+        assert!((0..3).filter(|at| *at != away).all(|at| seals_in_journal(cluster, at).len() == 1));
     });
 }
 
@@ -317,13 +427,7 @@ fn a_node_that_slept_through_a_rekey_is_opened_by_the_new_shares() {
         let (new, nonce) = rekeyed(cluster, &old, &split(3, 2)).await;
         let away = (leader + 1) % 3;
         cluster.crash(away).await.unwrap();
-        for text in &new[..2] {
-            done("verify", async || match barrier(cluster, leader).verify_share_of_rekey(nonce, share(text)).await {
-                Ok(_) | Err(ActError::NotUnderWay { .. } | ActError::Share(ShareError::Repeated { .. })) => Ok(()),
-                Err(error) => Err(error),
-            })
-            .await;
-        }
+        finish_rekey_at(cluster, leader, &new, nonce).await;
         done("rotate", async || barrier(cluster, leader).rotate("a test").await).await;
         cluster.restart(away).await.unwrap();
         for text in &new[..2] {
@@ -592,6 +696,25 @@ fn a_rekey_rotates_and_where_a_key_is_known_reencrypts_too() {
                 assert_eq!(barrier(cluster, 0).reencryption().await.unwrap(), None);
             }
             refused(cluster, &old).await;
+        });
+    }
+}
+
+#[test]
+fn a_reencryption_leaves_members_time_to_get_the_keys_of_its_rekey() {
+    // The leader looks for requests every two seconds: the rekey ends at several moments in between.
+    for delay_ms in [0, 700, 1400] {
+        with_cluster(24, async |cluster| {
+            let started = barrier(cluster, 0).start_rekey_and_reencryption(Vec::new(), "a test").await.unwrap();
+            let (new, nonce) = Box::pin(given(cluster, &cluster.shares(), &split(2, 2), started.attempt.nonce)).await;
+            sleep(Duration::from_millis(delay_ms)).await;
+            let [slow, _, leader] = roles(cluster);
+            cut_off(cluster, slow);
+            finish_rekey_at(cluster, leader, &new, nonce).await;
+            sleep(Duration::from_secs(1)).await;
+            cluster.network.heal();
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(versions(cluster), [Some(3); 3], "after {delay_ms} ms");
         });
     }
 }

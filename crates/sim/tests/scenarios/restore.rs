@@ -523,9 +523,9 @@ async fn reencrypt_meanwhile(delay: Duration) -> State {
 fn a_snapshot_from_before_a_reencryption_never_takes_the_place_of_what_is_under_new_keys() {
     simulated(async {
         let mut seen = Vec::new();
-        // The leader looks every two seconds.
+        // The leader looks every two seconds, and begins at its second look.
         for step in 0..5 {
-            seen.push(reencrypt_meanwhile(Duration::from_millis(step * 440)).await);
+            seen.push(reencrypt_meanwhile(Duration::from_millis(2000 + step * 440)).await);
         }
         println!("{seen:?}");
         assert!(seen.contains(&State::Saved) && seen.contains(&State::Later), "all came at the same moment: {seen:?}");
