@@ -74,11 +74,11 @@ async fn every_record_is_under_new_keys_while_clients_write() {
 async fn a_leader_that_is_killed_meanwhile_costs_nothing_and_the_next_one_begins_anew() {
     let mut cluster = open().await;
     let load = Load::start(&cluster, 1);
-    for pause in [0, 300, 1500, 2500] {
+    for pause in [0, 2300, 3500, 4500] {
         let leader = cluster.leader().await;
         let (status, _) = ask(&cluster, (leader + 1) % 3, "PUT /v1/sys/rotate/reencrypt", &cluster.keys().root_token, &Value::Null);
         assert_eq!(status, 200);
-        // The leader looks every two seconds.
+        // The leader looks every two seconds, and begins at its second look.
         tokio::time::sleep(Duration::from_millis(pause)).await;
         cluster.nodes[leader].kill();
         let other = (leader + 1) % 3;

@@ -115,7 +115,7 @@ impl ApplyObserver {
             Err(error) => {
                 tracing::error!(%error, "the seal epoch is malformed: sealing");
                 self.seal_itself("the seal epoch is malformed");
-                // Also at a sealed node: it may stand for a seal, which discards the entered shares.
+                // A malformed epoch may be a seal, so discard the entered shares even if this node is sealed.
                 self.feed(Event::Sealed);
                 return;
             }

@@ -139,7 +139,7 @@ impl Keys {
     }
 
     /// Opens the barrier, or gives an open one a newer keyring. `epoch` is the seal epoch at which the keys were handed out; false, and
-    /// nothing is opened, when the cluster has been sealed since.
+    /// nothing is opened, when the cluster has been sealed since. A barrier that is up to date keeps its keys, and returns true.
     #[must_use]
     pub(crate) fn open(&self, keyring: Keyring, keyring_key: KeyringKey, cluster: ClusterId, epoch: u64) -> bool {
         self.install(&mut self.write(), keyring, keyring_key, cluster, epoch)
@@ -156,8 +156,8 @@ impl Keys {
         if epoch < state.newest_epoch {
             return false;
         }
-        // Several members may hand over keys at once. Those that come late must not undo what has happened since the first came.
-        if state.opened.is_some() && !self.is_behind() {
+        // Several members may send the key. A late copy must not replace newer keys.
+        if state.opened.as_ref().is_some_and(|opened| opened.epoch >= epoch) && !self.is_behind() {
             return true;
         }
         let newest = state.newest_keyring.as_deref().map(|sealed| Keyring::open(&keyring_key, cluster, sealed));
@@ -281,7 +281,7 @@ impl Keys {
         *self.behind.borrow()
     }
 
-    /// Follows [`Keys::is_behind`]. Call nothing of [`Keys`] while its value is borrowed: it is changed under their lock.
+    /// Follows [`Keys::is_behind`]. Do not call [`Keys`] while the value is borrowed: that can deadlock.
     pub(crate) fn watch_behind(&self) -> watch::Receiver<bool> {
         self.behind.subscribe()
     }

@@ -276,7 +276,7 @@ impl Barrier {
                 tracing::warn!(node = %caller, "opened a restarted node (rejoin)");
                 self.journal(Entry::new(Act::RejoinGranted { to }));
             }
-            Err(error) if error.is_passing() => tracing::debug!(node = %caller, %error, "rejoin"),
+            Err(error) if error.is_temporary() => tracing::debug!(node = %caller, %error, "rejoin"),
             Err(error) => {
                 match error {
                     KeyRefusal::IsOpen => tracing::error!(node = %caller, %error, "refused to open a node (rejoin)"),

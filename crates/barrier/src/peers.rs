@@ -204,7 +204,7 @@ impl Ceremony for CeremonyService {
     async fn keyring_key(&self, request: Request<peer::KeyringKeyRequest>) -> Result<Response<peer::KeyringKeyResponse>, Status> {
         let caller = self.admission.admit(&request)?;
         let given = self.barrier.peer_keyring_key(&caller, request.get_ref()).await;
-        given.map(Response::new).map_err(|error| match error.is_passing() {
+        given.map(Response::new).map_err(|error| match error.is_temporary() {
             true => Status::unavailable(error.to_string()),
             false => Status::failed_precondition(error.to_string()),
         })

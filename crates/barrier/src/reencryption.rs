@@ -197,7 +197,7 @@ impl Barrier {
 
     /// On the leader, while it is open: carries out what was asked for.
     pub(crate) async fn reencrypt_when_asked(&self) {
-        let mut last_seen_ms = None;
+        let mut last_seen = None;
         loop {
             tokio::select! {
                 biased;
@@ -215,8 +215,9 @@ impl Barrier {
             if asked.requested_ms == 0 || asked.finished_ms != 0 {
                 continue;
             }
-            // Wait for one more look. After a rekey the other members need time to get the new keys, or the re-encryption seals them.
-            if last_seen_ms.replace(asked.requested_ms) != Some(asked.requested_ms) {
+            // Wait one more interval. After a rekey the other members need time to get the new keys, or the re-encryption seals them.
+            let seen = Some((asked.requested_ms, self.with_keyring(Keyring::newest)));
+            if std::mem::replace(&mut last_seen, seen) != seen {
                 continue;
             }
             match self.reencrypt(&asked).await {

@@ -33,7 +33,7 @@ use uuid::Uuid;
 use crate::barrier::{AccessError, Barrier, CommitError};
 use crate::cache::Cached;
 use crate::identity::Authority;
-use crate::journal::{Act, Entry};
+use crate::journal::{Act, Entry, SealScope};
 use crate::key::{AREA_CLEAR, AREA_SEALED};
 use crate::key_operation::KeyOperationError;
 use crate::keyring::{Keyring, KeyringError};
@@ -680,7 +680,10 @@ impl Barrier {
                 Ok(None) => {}
                 Err(error @ (RestoreError::NotAuthentic | RestoreError::BackupArchive(_) | RestoreError::NoCluster(_))) => {
                     let undone = self.put_back().await;
-                    self.inner.apply_observer.seal_itself("the restored snapshot was changed");
+                    // Journaled even if the undo has already sealed the whole cluster: that entry gives no reason.
+                    self.keys().seal();
+                    let sealed = Entry::new(Act::Sealed { scope: SealScope::Node });
+                    self.journal(sealed.outcome("done by itself: the restored snapshot was changed"));
                     match undone {
                         Ok(()) => {
                             tracing::error!(%error, "THE RESTORED SNAPSHOT WAS CHANGED: the records that it had replaced are back (unseal with their shares)")

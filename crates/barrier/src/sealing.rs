@@ -177,7 +177,7 @@ impl Barrier {
         if !self.is_ordered(caller, OrderedAct::Seal(request.seal_epoch), &request.order) {
             return Err(OrderRefused);
         }
-        // The entry in the log may come at the same moment: only what wipes the keys is journaled.
+        // The log entry may arrive at the same time. Only the one that wipes the keys writes to the journal.
         if self.keys().seal() {
             self.feed(Event::Sealed);
             self.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).caller(caller));

@@ -32,7 +32,7 @@ const HAND_OVER_PAUSE: Duration = Duration::from_millis(200);
 const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
 /// How often a sealed leader looks whether another member could lead, and a node behind asks for the keys again.
 pub(crate) const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// How long a node asks for the keys of a rekey before it seals itself, in units of [`LOOK_PAUSE`]. Longer than a call to a silent member takes.
+/// Number of [`LOOK_PAUSE`]s before a node without the key of a rekey seals itself. Together they are longer than a call to a silent member.
 const CATCH_UP_PAUSES_MAX: u32 = 20;
 /// How long it waits before it asks a member again that has refused. That member journals each refusal.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
@@ -100,7 +100,7 @@ pub enum KeyRefusal {
 
 impl KeyRefusal {
     /// Whether another ask, or another node, may have another answer.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_temporary(&self) -> bool {
         matches!(self, KeyRefusal::NotHere | KeyRefusal::NotReached)
     }
 }
@@ -242,7 +242,7 @@ impl Barrier {
                 () = patience => {}
                 () = self.keep_asking_for_keys() => {}
             }
-            // With other keys it has caught up meanwhile, and is behind the next rekey.
+            // If the keys have changed, the node caught up and then missed another rekey: start again.
             if self.with_keyring(Keyring::newest) == missed {
                 tracing::error!("no member has given this node the keys of the last rekey: it is sealed, and has to be unsealed");
                 self.inner.apply_observer.seal_itself("no member has given it the keys of the last rekey");
@@ -250,7 +250,7 @@ impl Barrier {
         }
     }
 
-    /// Asks each member independently, so that a silent one delays no other. Ends at once if there is no other member, and otherwise never.
+    /// Asks each member independently, so that a silent one delays no other. Never returns.
     async fn keep_asking_for_keys(&self) {
         let ask = async |peer: Arc<Peer>| {
             loop {
@@ -270,6 +270,7 @@ impl Barrier {
             }
         };
         join_all(self.inner.members.others().into_iter().map(ask)).await;
+        std::future::pending().await
     }
 
     async fn ask_member_for_keys(&self, peer: &Arc<Peer>) -> Result<(), PeerCallError> {
@@ -297,20 +298,20 @@ impl Barrier {
         Ok(())
     }
 
-    /// What the coordinator asks: takes the keys, if they are this cluster's and nobody has sealed it since.
+    /// Takes the keys that the coordinator sends after a ceremony, or any member after a rekey, if they are this cluster's and nobody has sealed it since.
     pub fn peer_hand_over(&self, caller: &NodeId, request: &peer::HandOverRequest) -> Result<(), HandOverError> {
+        let is_behind = self.keys().is_behind();
+        if request.only_if_open || (is_behind && !self.is_sealed()) {
+            self.take_keys(&peer::HandOverRequest { only_if_open: true, ..request.clone() })?;
+            if is_behind {
+                tracing::info!(from = %caller, "took the keys of the newest keyring");
+            }
+            return Ok(());
+        }
         if self.is_sealed() {
             self.take_keys(request)?;
             tracing::info!(from = %caller, "unsealed by a member");
             self.journal(Entry::new(Act::Opened { by: OpenedBy::HandOver { from: caller.clone() } }));
-        } else if self.keys().is_behind() {
-            // Asked for, after a rekey that another member has finished.
-            self.take_keys(&peer::HandOverRequest { only_if_open: true, ..request.clone() })?;
-            tracing::info!(from = %caller, "took the keys of the newest keyring");
-            return Ok(());
-        } else if request.only_if_open {
-            // Another member was faster.
-            return Ok(());
         } else {
             // Who has no keys to hand over has no shares thrown away either.
             let keyring_key = KeyringKey::from_slice(&request.keyring_key).ok_or(HandOverError::Wrong)?;

@@ -289,11 +289,11 @@ impl CeremonyPeers for SimPeers {
         request: peer::KeyringKeyRequest,
     ) -> BoxFuture<'static, Result<peer::KeyringKeyResponse, PeerCallError>> {
         let caller = self.from.clone();
-        let is_passing = Arc::new(AtomicBool::new(false));
-        let noted = Arc::clone(&is_passing);
+        let is_temporary = Arc::new(AtomicBool::new(false));
+        let noted = Arc::clone(&is_temporary);
         let called = self.call(&to, "keyring_key", CEREMONY_TIMEOUT, request, move |endpoint, request| async move {
             let answer = endpoint.barrier.peer_keyring_key(&caller, &request).await;
-            noted.store(answer.as_ref().is_err_and(barrier::KeyRefusal::is_passing), Ordering::Relaxed);
+            noted.store(answer.as_ref().is_err_and(barrier::KeyRefusal::is_temporary), Ordering::Relaxed);
             // Who has a member's key for its peers and an old keyring could ask as well: open members get the keys at their address.
             let is_told = matches!(&answer, Ok(answer) if !answer.keyring_key.is_empty());
             let has_proofs = endpoint.barrier.peer_status().feature_level >= storage::feature_level::PROOF_LEVEL.0;
@@ -302,7 +302,7 @@ impl CeremonyPeers for SimPeers {
         });
         // As over gRPC: a refusal that may pass counts as no answer.
         let as_over_grpc = move |error| match peer_call_error(error) {
-            PeerCallError::Refused(why) if is_passing.load(Ordering::Relaxed) => PeerCallError::Lost(why),
+            PeerCallError::Refused(why) if is_temporary.load(Ordering::Relaxed) => PeerCallError::Lost(why),
             error => error,
         };
         async move { called.await.map_err(as_over_grpc) }.boxed()
