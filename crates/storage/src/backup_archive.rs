@@ -112,7 +112,7 @@ pub enum ArchiveError {
         offset: u64,
     },
     /// Ends before all of it came.
-    #[error("the snapshot is cut short: {0} is missing")]
+    #[error("the snapshot is cut short: {0} is missing or incomplete")]
     Short(&'static str),
     /// `meta.json` is not as it should be.
     #[error("meta.json of the snapshot: {0}")]
@@ -130,8 +130,29 @@ pub enum ArchiveError {
     #[error("the snapshot is put together from parts of others: meta.json and the state differ in {0}")]
     Differs(&'static str),
     /// The state itself.
-    #[error(transparent)]
-    State(#[from] SnapshotError),
+    #[error("{}", describe_state(.0))]
+    State(SnapshotError),
+}
+
+// Not derived: as a source, the error would be shown again with the path that `describe_state` leaves out.
+impl From<SnapshotError> for ArchiveError {
+    fn from(error: SnapshotError) -> ArchiveError {
+        ArchiveError::State(error)
+    }
+}
+
+/// Describes an error in the state without the path of its temporary copy, which means nothing to the user.
+fn describe_state(error: &SnapshotError) -> String {
+    match error {
+        SnapshotError::Corrupt { offset, what, .. } => {
+            format!("the snapshot is damaged at byte {offset} of {STATE} (failed check: {what}): use another copy")
+        }
+        SnapshotError::Version { version, .. } => {
+            format!("{STATE} of the snapshot has version {version}, which this release cannot read: use the release that saved it")
+        }
+        SnapshotError::Io { source, .. } => format!("a temporary copy of the snapshot cannot be kept on the disk: {source}"),
+        SnapshotError::TooLong { .. } | SnapshotError::Stale { .. } => error.to_string(),
+    }
 }
 
 /// Writes a backup of a view to `out`, without cells whose keys are `end` or greater. `seal` makes `SHA256SUMS.sealed` of `SHA256SUMS`.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use serde_json::json;
 use storage::backup_archive::{ArchiveError, BackupArchive, Unpacker};
-use storage::snapshot::{SNAPSHOT_BYTES_MAX, SnapshotError};
+use storage::snapshot::SNAPSHOT_BYTES_MAX;
 use tokio::sync::mpsc;
 
 use super::{Begun, barrier, caller_name};
@@ -163,7 +163,11 @@ pub(super) fn of_restore(error: RestoreError) -> Error {
     match error {
         RestoreError::Commit(error) => error.into(),
         RestoreError::Busy(_) | RestoreError::Indeterminate => Error::Unavailable(text()),
-        RestoreError::BackupArchive(ArchiveError::State(error)) | RestoreError::Snapshot(error) => of_state(&error),
+        RestoreError::BackupArchive(ArchiveError::State(error)) | RestoreError::Snapshot(error) => {
+            // With the path of the file, which the caller is not told.
+            tracing::warn!(%error, "read an uploaded snapshot");
+            Error::Invalid(ArchiveError::State(error).to_string())
+        }
         RestoreError::Record(_) | RestoreError::Table(_) | RestoreError::Keyring(_) => {
             tracing::error!(error = text(), "restore a snapshot");
             Error::Malformed
@@ -182,32 +186,20 @@ pub(super) fn of_restore(error: RestoreError) -> Error {
     }
 }
 
-/// Describes an error in the snapshot's state without the path of this node's temporary copy, which means nothing to the caller.
-fn of_state(error: &SnapshotError) -> Error {
-    Error::Invalid(match error {
-        SnapshotError::Corrupt { offset, what, .. } => {
-            format!("the snapshot is damaged at byte {offset} of state.bin: {what} (use another copy)")
-        }
-        SnapshotError::Version { version, .. } => {
-            format!("state.bin of the snapshot has version {version}, which this release cannot read (use the release that saved it)")
-        }
-        SnapshotError::Io { file, source } => {
-            tracing::error!(file = %file.display(), error = %source, "keep an uploaded snapshot on the disk");
-            format!("this node cannot keep the snapshot on its disk: {source}")
-        }
-        SnapshotError::TooLong { .. } | SnapshotError::Stale { .. } => error.to_string(),
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use storage::snapshot::SnapshotError;
+
     use super::*;
 
     #[test]
     fn errors_about_a_snapshot_name_no_file_of_the_node() {
         let file = || std::path::PathBuf::from("/data/snapshots/incoming-1.tmp");
         let errors = [
-            (SnapshotError::Corrupt { file: file(), offset: 7, what: "wrong checksum" }, "byte 7 of state.bin: wrong checksum"),
+            (
+                SnapshotError::Corrupt { file: file(), offset: 7, what: "wrong checksum" },
+                "byte 7 of state.bin (failed check: wrong checksum)",
+            ),
             (SnapshotError::Version { file: file(), version: 9 }, "version 9"),
             (SnapshotError::Io { file: file(), source: std::io::Error::other("no space") }, "no space"),
         ];
