@@ -125,7 +125,8 @@ impl ApplyObserver {
             self.feed(Event::Sealed);
         }
         if effect == EpochEffect::Wiped {
-            self.record(Entry::new(Act::Sealed { scope: SealScope::Cluster }).outcome("done, as another node was asked"));
+            let sealed = Entry::new(Act::Sealed { scope: SealScope::Cluster });
+            self.record(sealed.outcome("done by an entry in the log: a seal at another node, a forced restore or its undoing"));
         }
     }
 }

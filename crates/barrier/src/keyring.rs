@@ -37,6 +37,8 @@ const KEY_VERSIONS_MAX: usize = 65_536;
 const VALUE_HEADER_BYTES: usize = 5;
 /// For how long a key that was rotated out still shows that a node is open: the node may have been cut off.
 const PEER_KEY_LIFE_MAX: Duration = Duration::from_secs(600);
+/// So many of the newest keys can be recognised in the signature of an order. Each costs a key generation when the keyring is opened.
+const ORDER_KEYS_MAX: usize = 8;
 /// A key that was rotated out still authenticates snapshots for so long. Somebody with a stolen key could forge them until then.
 pub(crate) const SNAPSHOT_KEY_LIFE_MAX: Duration = Duration::from_secs(400 * 24 * 3600);
 /// How much longer a sealed batch token is than its plaintext.
@@ -55,6 +57,8 @@ pub struct Keyring {
     proposals: Vec<MacKey>,
     /// Of the newest value key.
     proposal_signer: SigningKey,
+    /// Version and public signing key of the newest [`ORDER_KEYS_MAX`] value keys.
+    order_keys: Vec<(u32, [u8; 32])>,
     /// One for each value key, of the same version.
     peer_challenges: Vec<MacKey>,
     names: NameCipher,
@@ -202,20 +206,21 @@ impl Keyring {
         let mut batch_tokens = Vec::with_capacity(record.0.value_keys.len());
         let mut snapshots = Vec::with_capacity(record.0.value_keys.len());
         let mut proposals = Vec::with_capacity(record.0.value_keys.len());
-        let mut proposal_signer = None;
+        let (mut proposal_signer, mut order_keys) = (None, Vec::new());
         let mut peer_challenges = Vec::with_capacity(record.0.value_keys.len());
         let oldest = record.0.value_keys.first().map_or(0, |key| key.version);
         for (position, value_key) in record.0.value_keys.iter().enumerate() {
             if oldest == 0 || u32::try_from(position).ok().and_then(|position| oldest.checked_add(position)) != Some(value_key.version) {
                 return Err(KeyringError::Malformed("value keys are not consecutive"));
             }
-            let value_key = ValueKey::from_bytes(key32(&value_key.key)?);
+            let (version, value_key) = (value_key.version, ValueKey::from_bytes(key32(&value_key.key)?));
             values.push(value_key.derive_aead_key(label::VALUE, b""));
             batch_tokens.push(value_key.derive_aead_key(label::BATCH_TOKEN, b""));
             snapshots.push(value_key.derive_mac_key(label::SNAPSHOT, b""));
             proposals.push(value_key.derive_mac_key(label::PROPOSAL, b""));
-            if position + 1 == record.0.value_keys.len() {
-                proposal_signer = Some(value_key.derive_proposal_key());
+            if position + ORDER_KEYS_MAX >= record.0.value_keys.len() {
+                let signer = proposal_signer.insert(value_key.derive_proposal_key());
+                order_keys.push((version, signer.public()));
             }
             peer_challenges.push(value_key.derive_mac_key(label::PEER_CHALLENGE, b""));
         }
@@ -229,6 +234,7 @@ impl Keyring {
             snapshots,
             proposals,
             proposal_signer,
+            order_keys,
             peer_challenges,
             names: NameCipher::new(&NameKey::from_bytes(kdf::derive_key_64(&base, label::NAME, b""))),
             folders: Folders::default(),
@@ -443,10 +449,18 @@ impl Keyring {
         (version, answer): (u32, &[u8]),
         now: Timestamp,
     ) -> bool {
-        let is_too_old =
-            self.superseded(version).is_some_and(|then| Duration::from_millis(now.0.saturating_sub(then.0)) > PEER_KEY_LIFE_MAX);
-        let key = self.position(version).and_then(|position| self.peer_challenges.get(position)).filter(|_| !is_too_old);
+        let key = self.position(version).and_then(|position| self.peer_challenges.get(position)).filter(|_| self.is_recent(version, now));
         key.is_some_and(|key| key.verify(&challenge_message(asker, asked, challenge), answer))
+    }
+
+    /// Whether an order is signed with the newest key, or with one of the last few that were rotated out no more than [`PEER_KEY_LIFE_MAX`] ago.
+    pub(crate) fn check_order(&self, order: &peer::Order, signature: &[u8], now: Timestamp) -> bool {
+        let message = order_message(order);
+        self.order_keys.iter().any(|(version, key)| self.is_recent(*version, now) && crypto::signature::verify(key, &message, signature))
+    }
+
+    fn is_recent(&self, version: u32, now: Timestamp) -> bool {
+        self.superseded(version).is_none_or(|then| Duration::from_millis(now.0.saturating_sub(then.0)) <= PEER_KEY_LIFE_MAX)
     }
 
     /// Shows nodes without keys that this one has them, and wants what `order` says.
@@ -578,7 +592,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_answers_challenges_for_ten_minutes_after_it_was_rotated_out() {
+    fn a_key_answers_challenges_and_signs_orders_for_ten_minutes_after_it_was_rotated_out() {
         let (first, key, sealed) = keyring(1);
         let (cluster, rng) = (ClusterId(Uuid::nil()), SeededRng::dangerous_from_seed(2));
         let second = Keyring::rotated(&key, cluster, &sealed, Timestamp(1_000), &rng).unwrap();
@@ -594,6 +608,10 @@ mod tests {
         for claimed in [0, 2, 3, 4, u32::MAX] {
             assert!(!is_accepted(&first, claimed, 500_000), "the first key passes for version {claimed}");
         }
+        let order = peer::Order { from: "n1".into(), to: "n2".into(), act: Some(peer::order::Act::Seal(1)) };
+        let is_obeyed = |sender: &Keyring, now_ms: u64| third.check_order(&order, &sender.sign_order(&order), Timestamp(now_ms));
+        assert!(is_obeyed(&first, 601_000) && !is_obeyed(&first, 601_001) && is_obeyed(&third, u64::MAX));
+        assert!(!is_obeyed(&keyring(3).0, 0), "another cluster's key");
     }
 
     /// As many as `CONCLAVE_NONCES` says: the long run is of 10 000 000 (reference T28).

@@ -186,7 +186,7 @@ impl Ceremony for CeremonyService {
 
     async fn reset(&self, request: Request<peer::ResetRequest>) -> Result<Response<peer::Progress>, Status> {
         let caller = self.admission.admit(&request)?;
-        let done = self.barrier.peer_reset(&caller, request.get_ref());
+        let done = self.barrier.peer_reset(&caller, request.get_ref()).await;
         done.map(Response::new).map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
@@ -217,7 +217,7 @@ impl Ceremony for CeremonyService {
 
     async fn seal(&self, request: Request<peer::SealRequest>) -> Result<Response<peer::MemberStatus>, Status> {
         let caller = self.admission.admit(&request)?;
-        let done = self.barrier.peer_seal(&caller, request.get_ref());
+        let done = self.barrier.peer_seal(&caller, request.get_ref()).await;
         done.map(Response::new).map_err(|error| Status::failed_precondition(error.to_string()))
     }
 }

@@ -4,6 +4,8 @@
 //! latter lies in the table in clear, in the same batch as the keyring that it belongs to. A node that finds an entry in its log that nobody with
 //! the keys has proposed seals itself.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use crypto::KeyringKey;
 use proto::peer;
@@ -21,6 +23,8 @@ use crate::keyring::{Keyring, KeyringError, order_message};
 const PLAIN_ENTRIES_MAX: u64 = 4096;
 /// The same after an initialization: another one may have been on its way.
 const PLAIN_ENTRIES_AT_INIT_MAX: u64 = 16;
+/// How long a node may take to catch up before it refuses an order. The sender waits for a second.
+const ORDER_WAIT_MAX: Duration = Duration::from_millis(700);
 
 impl ProposalKeys for ApplyObserver {
     fn prove(&self, draft: Draft<'_>, signed: bool) -> Option<Bytes> {
@@ -90,17 +94,33 @@ impl Barrier {
     }
 
     /// Whether `from` was open when it wanted this. Where the cluster does not ask for proofs yet, everybody is believed.
-    pub(crate) fn is_ordered(&self, from: &NodeId, wanted: OrderedAct, signature: &[u8]) -> bool {
-        let table = self.inner.raft.local().ok();
-        let Some(record) = table.and_then(|table| ProofKey::of_table(&*table).ok()) else { return false };
-        let Some((ProofKey { public_key, .. }, _)) = record else { return true };
+    pub(crate) async fn is_ordered(&self, from: &NodeId, wanted: OrderedAct, signature: &[u8]) -> bool {
         let order = Barrier::order(from, &self.inner.members.facts.node_id, wanted);
-        let is_ordered = crypto::signature::verify(&public_key, &order_message(&order), signature);
-        if !is_ordered {
+        let is_signed = |table: &dyn TableView| match ProofKey::of_table(table) {
+            Ok(Some((record, _))) => {
+                // The sender may still be waiting for the key of a rekey, and have signed with the one before.
+                crypto::signature::verify(&record.public_key, &order_message(&order), signature)
+                    || self.with_keyring(|keyring| keyring.check_order(&order, signature, self.inner.clock.now())) == Some(true)
+            }
+            Ok(None) => true,
+            Err(_) => false,
+        };
+        if self.inner.raft.local().is_ok_and(|table| is_signed(&*table)) {
+            return true;
+        }
+        // The sender may have applied a new keyring before this node.
+        let newest = tokio::time::timeout(ORDER_WAIT_MAX, self.inner.raft.read()).await.ok().and_then(Result::ok);
+        let knows_all_keys = newest.is_some() && !self.keys().is_behind();
+        if newest.is_some_and(|table| is_signed(&*table)) {
+            return true;
+        }
+        if knows_all_keys {
             tracing::error!(%from, "A MEMBER WITHOUT THE KEYS GIVES ORDERS: they are refused (is that node in other hands?)");
             self.journal(Entry::new(Act::OrderRefused { from: from.clone() }));
+        } else {
+            tracing::warn!(%from, "an order is refused: it is signed with a key that this node does not know, but this node may be behind");
         }
-        is_ordered
+        false
     }
 
     /// Whether the cluster's feature level has proofs.

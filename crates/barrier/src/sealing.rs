@@ -170,12 +170,18 @@ impl Barrier {
     ///
     /// # Errors
     /// It did not show that it was open when somebody asked for that.
-    pub fn peer_seal(&self, caller: &NodeId, request: &peer::SealRequest) -> Result<peer::MemberStatus, OrderRefused> {
-        if matches!(self.records_here(), Ok(Some(records)) if records.epoch > request.seal_epoch) {
+    pub async fn peer_seal(&self, caller: &NodeId, request: &peer::SealRequest) -> Result<peer::MemberStatus, OrderRefused> {
+        let is_outdated = || matches!(self.records_here(), Ok(Some(records)) if records.epoch > request.seal_epoch);
+        let has_nothing_to_wipe = self.keys().with(|_| ()).is_none() && self.ceremony().purposes().is_empty();
+        if is_outdated() || has_nothing_to_wipe {
             return Ok(self.peer_status());
         }
-        if !self.is_ordered(caller, OrderedAct::Seal(request.seal_epoch), &request.order) {
+        if !self.is_ordered(caller, OrderedAct::Seal(request.seal_epoch), &request.order).await {
             return Err(OrderRefused);
+        }
+        // Asked again, since the node may have caught up meanwhile.
+        if is_outdated() {
+            return Ok(self.peer_status());
         }
         // The log entry may arrive at the same time. Only the one that wipes the keys writes to the journal.
         if self.keys().seal() {

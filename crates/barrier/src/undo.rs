@@ -158,7 +158,7 @@ impl Barrier {
             let adoption = back(&*table, &replaced, &foreign, &record, revision, plain_until(&self.inner.raft))?;
             match self.inner.raft.propose(adoption.encode()?).await {
                 Ok(_) => {
-                    tracing::warn!(actor = record.actor, "the forced restore was undone: the records of before are back");
+                    tracing::warn!(restored_by = record.actor, "the forced restore was undone: the records of before are back");
                     self.journal(Entry::new(Act::RestoreUndone));
                     return Ok(());
                 }

@@ -357,6 +357,10 @@ impl Barrier {
         if request.proof.is_empty() {
             return self.grant_peer_unseal(caller).await;
         }
+        // Without the keys, the list of members that are left out cannot be read.
+        if self.is_sealed() {
+            return Err(KeyRefusal::NotHere);
+        }
         let (this, now) = (self.inner.members.facts.node_id.as_str(), self.inner.clock.now());
         let challenge = self.inner.challenges.lock().remove(caller);
         let has_proofs = self.has_proofs();

@@ -542,7 +542,7 @@ impl Barrier {
     ///
     /// # Errors
     /// It showed neither a share, to have those thrown away that were entered to unseal, nor that it is open.
-    pub fn peer_reset(&self, caller: &NodeId, request: &peer::ResetRequest) -> Result<peer::Progress, OrderRefused> {
+    pub async fn peer_reset(&self, caller: &NodeId, request: &peer::ResetRequest) -> Result<peer::Progress, OrderRefused> {
         let Some(purpose) = Purpose::of(request.purpose.as_ref()) else { return Ok(peer::Progress::default()) };
         if purpose == Purpose::Unseal && !request.share.is_empty() {
             let records = self.records_here().ok().flatten().ok_or(OrderRefused)?;
@@ -553,7 +553,7 @@ impl Barrier {
             self.journal(entry.holder(&recognised.holder).caller(caller));
             return Ok(self.peer_progress(purpose));
         }
-        if !self.is_ordered(caller, OrderedAct::Reset(purpose.message()), &request.order) {
+        if !self.is_ordered(caller, OrderedAct::Reset(purpose.message()), &request.order).await {
             return Err(OrderRefused);
         }
         self.feed(match purpose {

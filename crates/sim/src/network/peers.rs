@@ -275,7 +275,8 @@ impl CeremonyPeers for SimPeers {
 
     fn reset(&self, to: Arc<Peer>, request: peer::ResetRequest) -> BoxFuture<'static, Result<peer::Progress, PeerCallError>> {
         let from = self.from.clone();
-        self.ceremony(&to, "reset", request, move |endpoint, request| endpoint.barrier.peer_reset(&from, &request))
+        let serve = move |endpoint: Endpoint, request| async move { endpoint.barrier.peer_reset(&from, &request).await };
+        self.call(&to, "reset", CEREMONY_TIMEOUT, request, serve).map(|answer| answer.map_err(peer_call_error)).boxed()
     }
 
     fn progress(&self, to: Arc<Peer>, purpose: peer::Purpose) -> BoxFuture<'static, Result<peer::Progress, PeerCallError>> {
@@ -330,6 +331,7 @@ impl CeremonyPeers for SimPeers {
 
     fn seal(&self, to: Arc<Peer>, request: peer::SealRequest) -> BoxFuture<'static, Result<peer::MemberStatus, PeerCallError>> {
         let from = self.from.clone();
-        self.ceremony(&to, "seal", request, move |endpoint, request| endpoint.barrier.peer_seal(&from, &request))
+        let serve = move |endpoint: Endpoint, request| async move { endpoint.barrier.peer_seal(&from, &request).await };
+        self.call(&to, "seal", CEREMONY_TIMEOUT, request, serve).map(|answer| answer.map_err(peer_call_error)).boxed()
     }
 }

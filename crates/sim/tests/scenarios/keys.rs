@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barrier::{Act, ActError, Barrier, NewSplit, ReencryptionState, ShareError, Step, Verified};
+use barrier::{Act, ActError, Barrier, KeyRefusal, NewSplit, ReencryptionState, SealedState, ShareError, Step, Verified};
 use crypto::{OsRng, Quorum, Share, Zeroizing};
-use proto::peer::{ProgressRequest, Purpose, purpose};
+use proto::peer::{KeyringKeyRequest, ProgressRequest, Purpose, purpose};
 use sim::client::Outcome;
 use sim::cluster::Cluster;
 use sim::dice::Dice;
@@ -296,6 +296,11 @@ fn versions(cluster: &Cluster) -> [Option<u32>; 3] {
     [0, 1, 2].map(|at| barrier(cluster, at).with_keyring(|keyring| keyring.newest().version))
 }
 
+/// Whether a node's journal says that a member is compromised.
+fn has_accused(cluster: &Cluster, at: usize) -> bool {
+    life(cluster, at).journal.after(0, 1000).expect("the journal can be read").iter().any(|line| line.act == "order_refused")
+}
+
 /// Scope and outcome of each seal in a node's journal.
 fn seals_in_journal(cluster: &Cluster, at: usize) -> Vec<String> {
     let lines = life(cluster, at).journal.after(0, 1000).expect("the journal can be read");
@@ -361,6 +366,18 @@ fn nodes_seal_themselves_when_the_only_one_with_the_new_key_is_gone() {
 }
 
 #[test]
+fn nodes_that_wait_for_the_key_of_a_rekey_can_be_sealed_and_accuse_nobody() {
+    with_cluster(16, async |cluster| {
+        let (_, holder) = lose_the_only_new_key(cluster).await;
+        cluster.restart(holder).await.unwrap();
+        sleep(Duration::from_secs(2)).await;
+        let nodes = barrier(cluster, (holder + 1) % 3).seal("a test").await;
+        assert!(nodes.iter().all(|node| node.state == SealedState::Confirmed), "{nodes:?}");
+        assert!((0..3).all(|at| barrier(cluster, at).is_sealed() && !has_accused(cluster, at)));
+    });
+}
+
+#[test]
 fn the_new_shares_open_a_member_while_the_leader_still_has_the_old_key() {
     with_cluster(16, async |cluster| {
         let (new, holder) = lose_the_only_new_key(cluster).await;
@@ -401,6 +418,29 @@ fn the_key_of_a_rekey_does_not_open_a_node_that_was_sealed_after_it_had_asked() 
 }
 
 #[test]
+fn a_sealed_node_tells_a_member_that_asks_for_the_key_of_a_rekey_that_it_has_none() {
+    with_cluster(25, async |cluster| {
+        barrier(cluster, 0).seal_this_node("a test").await;
+        let request = KeyringKeyRequest { proof: vec![7; 32].into(), key_version: 1, asks_for_challenge: false };
+        let refusal = barrier(cluster, 0).peer_keyring_key(&cluster.nodes[1].id, &request).await.err();
+        assert!(matches!(refusal, Some(KeyRefusal::NotHere)), "{refusal:?}");
+    });
+}
+
+#[test]
+fn a_node_that_has_not_applied_a_rotation_yet_does_not_accuse_the_member_that_seals_it() {
+    with_cluster(26, async |cluster| {
+        let [late, _, leader] = roles(cluster);
+        cut_off(cluster, late);
+        barrier(cluster, leader).rotate("a test").await.unwrap();
+        cluster.network.heal();
+        assert_eq!(versions(cluster)[late], Some(1));
+        barrier(cluster, leader).seal("a test").await;
+        assert!(barrier(cluster, late).is_sealed() && !has_accused(cluster, late));
+    });
+}
+
+#[test]
 fn a_seal_of_the_cluster_is_journaled_once_at_each_node() {
     with_cluster(18, async |cluster| {
         let [away, _, leader] = roles(cluster);
@@ -414,7 +454,10 @@ fn a_seal_of_the_cluster_is_journaled_once_at_each_node() {
         barrier(cluster, leader).seal("a test").await;
         cluster.network.heal();
         sleep(Duration::from_secs(10)).await;
-        assert_eq!(seals_in_journal(cluster, away)[before..], ["cluster: done, as another node was asked"]);
+        assert_eq!(
+            seals_in_journal(cluster, away)[before..],
+            ["cluster: done by an entry in the log: a seal at another node, a forced restore or its undoing"]
+        );
         assert!((0..3).filter(|at| *at != away).all(|at| seals_in_journal(cluster, at).len() == 1));
     });
 }

@@ -81,7 +81,7 @@ async fn tell(life: &Life, from: &NodeId, kind: u8, bytes: &[u8]) -> Option<Stri
         7 => said(raft.propose(from, message(bytes)?).await),
         8 => said(raft.membership(message(bytes)?).await),
         9 => said(barrier.peer_submit(message(bytes)?)),
-        10 => said(barrier.peer_reset(from, &message(bytes)?)),
+        10 => said(barrier.peer_reset(from, &message(bytes)?).await),
         11 => format!("{} shares", barrier.peer_watch(&message(bytes)?).shares.len()),
         12 => said(barrier.peer_hand_over(from, &message(bytes)?)),
         13 => said(barrier.peer_keyring_key(from, &message(bytes)?).await),
