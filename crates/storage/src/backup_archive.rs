@@ -132,12 +132,18 @@ pub enum ArchiveError {
     /// The state itself.
     #[error("{}", describe_state(.0))]
     State(SnapshotError),
+    /// The disk is full, or has failed. That says nothing about the snapshot.
+    #[error("a temporary copy of the snapshot cannot be kept on the disk")]
+    Disk(#[source] io::Error),
 }
 
 // Not derived: as a source, the error would be shown again with the path that `describe_state` leaves out.
 impl From<SnapshotError> for ArchiveError {
     fn from(error: SnapshotError) -> ArchiveError {
-        ArchiveError::State(error)
+        match error {
+            SnapshotError::Io { source, .. } => ArchiveError::Disk(source),
+            error => ArchiveError::State(error),
+        }
     }
 }
 
@@ -150,8 +156,7 @@ fn describe_state(error: &SnapshotError) -> String {
         SnapshotError::Version { version, .. } => {
             format!("{STATE} of the snapshot has version {version}, which this release cannot read: use the release that saved it")
         }
-        SnapshotError::Io { source, .. } => format!("a temporary copy of the snapshot cannot be kept on the disk: {source}"),
-        SnapshotError::TooLong { .. } | SnapshotError::Stale { .. } => error.to_string(),
+        _ => error.to_string(),
     }
 }
 

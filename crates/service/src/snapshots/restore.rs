@@ -163,10 +163,10 @@ pub(super) fn of_restore(error: RestoreError) -> Error {
     match error {
         RestoreError::Commit(error) => error.into(),
         RestoreError::Busy(_) | RestoreError::Indeterminate => Error::Unavailable(text()),
-        RestoreError::BackupArchive(ArchiveError::State(error)) | RestoreError::Snapshot(error) => {
-            // With the path of the file, which the caller is not told.
-            tracing::warn!(%error, "read an uploaded snapshot");
-            Error::Invalid(ArchiveError::State(error).to_string())
+        RestoreError::Snapshot(error) => of_restore(ArchiveError::from(error).into()),
+        RestoreError::BackupArchive(ArchiveError::Disk(_)) => {
+            tracing::error!(error = text(), "restore a snapshot");
+            Error::Invalid(text())
         }
         RestoreError::Record(_) | RestoreError::Table(_) | RestoreError::Keyring(_) => {
             tracing::error!(error = text(), "restore a snapshot");
@@ -204,7 +204,7 @@ mod tests {
             (SnapshotError::Io { file: file(), source: std::io::Error::other("no space") }, "no space"),
         ];
         for (error, expected) in errors {
-            let text = of_restore(ArchiveError::State(error).into()).to_string();
+            let text = of_restore(error.into()).to_string();
             assert!(text.contains(expected) && !text.contains("incoming"), "{text}");
         }
     }

@@ -732,8 +732,10 @@ mod tests {
         let full = || io::Error::new(io::ErrorKind::StorageFull, "12 bytes do not fit");
         let file = PathBuf::from("/data/drill.tmp");
         let no_table = barrier::DrillError::Open(storage::table::OpenError::Io { file: file.clone(), source: full() });
+        let no_copy =
+            storage::backup_archive::ArchiveError::from(storage::snapshot::SnapshotError::Io { file: file.clone(), source: full() });
         let broken = storage::table::OpenError::Io { file, source: io::Error::other("a bad block") };
-        assert!(is_full(&no_table) && is_full(&full()) && !is_full(&broken));
+        assert!(is_full(&no_table) && is_full(&no_copy) && is_full(&full()) && !is_full(&broken));
     }
 
     #[test]
