@@ -95,6 +95,12 @@ impl Barrier {
 
     /// Whether `from` was open when it wanted this. Where the cluster does not ask for proofs yet, everybody is believed.
     pub(crate) async fn is_ordered(&self, from: &NodeId, wanted: OrderedAct, signature: &[u8]) -> bool {
+        let (barrier, from, signature) = (self.clone(), from.clone(), signature.to_vec());
+        // In a task, so that a sender cannot keep a forged order out of the journal by hanging up.
+        self.inner.tasks.spawn(async move { barrier.judge_order(&from, wanted, &signature).await }).await.unwrap_or(false)
+    }
+
+    async fn judge_order(&self, from: &NodeId, wanted: OrderedAct, signature: &[u8]) -> bool {
         let order = Barrier::order(from, &self.inner.members.facts.node_id, wanted);
         let is_signed = |table: &dyn TableView| match ProofKey::of_table(table) {
             Ok(Some((record, _))) => {

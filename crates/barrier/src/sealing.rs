@@ -58,7 +58,7 @@ impl Barrier {
     pub async fn seal(&self, by: &str) -> Vec<SealedNode> {
         let (barrier, actor) = (self.clone(), by.to_owned());
         let sealing = self.inner.tasks.spawn(async move {
-            // After a rekey this node may not have the new keys yet, and the other nodes refuse a request that is signed with the old ones.
+            // After a rekey this node may not have the new keys yet, and an entry in the log that is signed with the old ones is refused.
             let mut behind = barrier.keys().watch_behind();
             let _ = tokio::time::timeout(NEW_KEYS_MAX, behind.wait_for(|behind| !*behind)).await;
             // The requests to the other nodes are signed with the keys, so they are made before the keys are wiped.

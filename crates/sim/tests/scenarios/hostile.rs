@@ -272,6 +272,8 @@ fn a_member_without_keys_seals_nobody_and_gets_no_keys() {
         for at in (0..3).filter(|at| *at != thief) {
             let request = peer::SealRequest { seal_epoch: u64::MAX, order: Bytes::from_static(&[7; 64]) };
             assert!(wires.seal(peer(cluster, at), request).await.is_err());
+            let journal = cluster.nodes[at].life().expect("it runs").journal.after(0, 1000).expect("it can be read");
+            assert_eq!(journal.last().map(|line| line.act.as_str()), Some("order_refused"));
             let asked = peer::KeyringKeyRequest { asks_for_challenge: true, ..Default::default() };
             let challenge = wires.keyring_key(peer(cluster, at), asked).await.expect("a challenge tells nothing").challenge;
             assert_eq!(challenge.len(), 32);
