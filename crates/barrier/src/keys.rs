@@ -261,7 +261,7 @@ impl Keys {
     fn wipe(&self, state: &mut State) -> bool {
         let had_keys = state.opened.take().is_some();
         if had_keys {
-            // In this order: whoever waits for the newest keys must find the node sealed, not up to date.
+            // Announce the seal before clearing `behind`, so that tasks woken by `behind` see a sealed node.
             self.announce(state);
             self.behind.send_replace(false);
         }

@@ -179,7 +179,7 @@ impl Barrier {
         if !self.is_ordered(caller, OrderedAct::Seal(request.seal_epoch), &request.order).await {
             return Err(OrderRefused);
         }
-        // Asked again, since the node may have caught up meanwhile.
+        // Check again: the node may have applied a later seal while it verified the order.
         if is_outdated() {
             return Ok(self.peer_status());
         }

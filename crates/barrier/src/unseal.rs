@@ -189,7 +189,7 @@ impl Barrier {
 
     /// Hands the keys to a member, again and again until it has taken them, the time is over, or the cluster is sealed.
     ///
-    /// `only_if_open`: the member has asked for the key of a rekey. It asks again if need be, so the time is short.
+    /// `only_if_open`: the member has asked for the key of a rekey. Retries end early, since the member asks again.
     async fn hand_over(&self, peer: Arc<Peer>, epoch: u64, only_if_open: bool) {
         if self.is_left_out(&peer) {
             return tracing::warn!(member = %peer.id, "a holder of a share has left it out: it gets no keys (remove it: conclave operator members remove)");
