@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 use types::{Clock, ClusterId, FeatureLevel, Index, NodeId};
 
 use crate::apply_observer::ApplyObserver;
+use crate::catch_up::Challenges;
 use crate::ceremony::driver::ShareError;
 use crate::ceremony::{Event, Purpose};
 use crate::journal::Entry;
@@ -32,7 +33,6 @@ use crate::rotation::{EncryptionReserve, commit_error};
 use crate::seal_health::HealthOfSeals;
 use crate::seals::{ConfiguredSeals, Seals, Split};
 use crate::share_last_verified::LastVerified;
-use crate::unseal::Challenges;
 use crate::view::View;
 
 /// How long what is under way may take to come to its end when the node stops.

@@ -8,6 +8,7 @@ mod auto_unseal;
 mod backup;
 mod barrier;
 mod cache;
+mod catch_up;
 mod ceremony;
 mod changes;
 #[cfg(test)]
