@@ -10,6 +10,7 @@ mod cluster_view;
 mod codec;
 mod config;
 mod data_folder;
+mod early_election;
 mod forward;
 mod gauges;
 pub mod grpc;

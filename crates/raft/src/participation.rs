@@ -201,8 +201,13 @@ impl Participation {
         *self.leader_heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
+    /// When this node last took a request of a leader.
+    pub(crate) fn leader_heard(&self) -> Option<Instant> {
+        *self.leader_heard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn hears_leader(&self) -> bool {
-        self.leader_heard.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < self.leader_silence_max)
+        self.leader_heard().is_some_and(|at| at.elapsed() < self.leader_silence_max)
     }
 
     fn past(&self) -> Past {
@@ -246,7 +251,7 @@ impl Participation {
             seen_term: seen.term.0,
             seen_last: seen.last.map(|last| peer::Position { term: last.term.0, index: last.index.0 }),
             started_ms: self.started.0,
-            leaving: self.is_leaving.load(Ordering::Relaxed),
+            leaving: self.is_leaving(),
             leader: status.leader.filter(|_| self.hears_leader()).map(|id| id.to_string()).unwrap_or_default(),
         })
     }
@@ -254,6 +259,11 @@ impl Participation {
     /// Nobody hands leadership over to this node any more.
     pub(crate) fn leave(&self) {
         self.is_leaving.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether this process is about to stop.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
     }
 
     /// Asks members what they remember, of themselves and of this node. `feed`: asks the leader for the log from the beginning; `nudge`: and to append an

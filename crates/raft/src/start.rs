@@ -15,6 +15,7 @@ use crate::addresses;
 use crate::check::{self, Checkpoints, ReplicaCheck};
 use crate::cluster_view::ClusterView;
 use crate::data_folder::{self, DataFolder};
+use crate::early_election::EarlyElection;
 use crate::forward::Forwarder;
 use crate::handle::{Core, OpenRaft, Raft};
 use crate::known::KnownMembers;
@@ -44,8 +45,8 @@ use crate::{check_quorum, watch};
 pub struct Timing {
     /// How often the leader sends a heartbeat, and how soon it must be answered.
     pub heartbeat: Duration,
-    /// A follower that has heard its leader elects no other for twice this long, and stands for election once to twice this long after that. So a dead
-    /// leader is replaced after three to four times this long.
+    /// A follower that has heard its leader elects no other for twice this long, and stands for election once to twice this long after that. So a silent
+    /// leader is replaced after three to four times this long. One whose process has ended is replaced after little more than twice this long.
     pub election: Duration,
     /// For how long an acknowledgement of a quorum lets the leader answer reads. No longer than any node of the cluster waits before it elects another,
     /// and so not scaled with the other two.
@@ -228,6 +229,14 @@ impl Core {
         let caller = LostMemberCaller::new(Arc::clone(data_folder), cluster.clone(), Arc::clone(proofs), Arc::clone(transport));
         tasks.spawn(caller.run(tasks.clone()));
         tasks.spawn(check_quorum::run(cluster.clone(), lease.clone(), Arc::clone(quorum_acks), timing.election, tasks.clone()));
+        let early_election = EarlyElection {
+            raft: self.raft.clone(),
+            cluster: cluster.clone(),
+            participation: Arc::clone(participation),
+            transport: Arc::clone(transport),
+            timing,
+        };
+        tasks.spawn(early_election.run(tasks.clone()));
         tasks.spawn(Arc::clone(&self.members).watch_health(Arc::clone(peer_progress), tasks.clone()));
         let compactor = Compactor::new(replica.clone(), self.raft.clone(), Arc::clone(data_folder), tasks.clone(), flushing);
         tasks.spawn(compactor.clone().flush_table());

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod cuts;
+mod failover;
 mod hostile;
 mod keys;
 mod members;
