@@ -5,6 +5,7 @@
 //! checksums again while it hands them out. One snapshot is kept.
 //! Knows nothing of keys' meaning; the SHA-256 is against damage, not against forgery. Layout: `docs/storage-format.md`, "Snapshot".
 
+mod hasher;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crypto::digest::Sha256;
 use types::{Index, Position, Revision, Term};
 
+use self::hasher::Hasher;
 use crate::backup_archive::PackError;
 use crate::batch::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::codec::{POSITION_BYTES, Reader, common_prefix_bytes, length_field, put_position};
@@ -208,7 +210,7 @@ impl SnapshotStore {
         let applied = view.applied()?;
         let mut temporary = self.temporary()?;
         temporary.is_read_soon = false;
-        let mut writer = Writer::new(temporary);
+        let mut writer = Writer::new(temporary, Hasher::inline());
         writer.header(&applied)?;
         let mut found = Applied { position: applied.position, membership: applied.membership.clone(), ..Applied::default() };
         let mut failed = None;
@@ -423,7 +425,7 @@ pub(crate) fn write_state(
     applied: &Applied,
     out: &mut GzipWriter<impl io::Write>,
 ) -> Result<[u8; 32], PackError> {
-    let mut writer = Writer::new(out);
+    let mut writer = Writer::new(out, Hasher::parallel());
     writer.header(applied)?;
     let mut found = Applied { position: applied.position, membership: applied.membership.clone(), ..Applied::default() };
     let mut failed = None;
@@ -463,13 +465,13 @@ struct Writer<S> {
     last_key: Range<usize>,
     /// Beginnings of keys that are those of the key before.
     repeats: Vec<Repeat>,
-    sha: Sha256,
+    hasher: Hasher,
     crc: u32,
 }
 
 impl<S: Sink> Writer<S> {
-    fn new(out: S) -> Writer<S> {
-        Writer { out, buffer: Vec::with_capacity(BUFFER_BYTES), last_key: 0..0, repeats: Vec::new(), sha: Sha256::new(), crc: 0 }
+    fn new(out: S, hasher: Hasher) -> Writer<S> {
+        Writer { out, buffer: Vec::with_capacity(BUFFER_BYTES), last_key: 0..0, repeats: Vec::new(), hasher, crc: 0 }
     }
 
     fn header(&mut self, applied: &Applied) -> Result<(), S::Error> {
@@ -512,9 +514,8 @@ impl<S: Sink> Writer<S> {
 
     fn drain(&mut self, above: usize) -> Result<(), S::Error> {
         if self.buffer.len() > above {
-            self.sha.update(&self.buffer);
             self.out.append(&self.buffer, &self.repeats)?;
-            self.buffer.clear();
+            self.hasher.take(&mut self.buffer);
             self.repeats.clear();
             self.last_key = 0..0;
         }
@@ -527,8 +528,8 @@ impl<S: Sink> Writer<S> {
         self.buffer.put_u32_le(self.crc);
         self.buffer.put_u32_le(END);
         self.drain(0)?;
-        let mut whole = self.sha.clone();
-        let sum = self.sha.finish();
+        let mut whole = self.hasher.finish();
+        let sum = whole.clone().finish();
         self.out.append(&sum, &[])?;
         whole.update(&sum);
         Ok((self.out, whole.finish()))

@@ -98,7 +98,7 @@ fn every_flipped_bit_and_every_cut_is_an_error_that_names_the_place() {
 fn forged(applied: &Applied, records: &[(&[u8], &[u8])]) -> Vec<u8> {
     let disk = MemoryDisk::new();
     let store = open(&disk);
-    let mut writer = Writer::new(store.temporary().unwrap());
+    let mut writer = Writer::new(store.temporary().unwrap(), Hasher::inline());
     writer.header(applied).unwrap();
     records.iter().for_each(|(key, value)| writer.record(key, Revision(1), value).unwrap());
     let (temporary, _) = writer.end().unwrap();
