@@ -4,14 +4,14 @@
 //! Knows nothing of what is asked. Over plain TCP or TLS (RFC 9112; TLS by rustls), blocking or not, as the socket is.
 
 use std::borrow::Cow;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use rustix::fd::{AsFd, BorrowedFd};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -267,6 +267,41 @@ pub(crate) fn exchange(stream: &mut Stream, request: &[u8]) -> Result<(u16, Vec<
     }
 }
 
+/// Sends a request, and copies the answer's chunked body to `out` while it arrives. Any status but 200 is an error. For a socket that blocks.
+pub(crate) fn download(stream: &mut Stream, request: &[u8], out: &mut impl Write) -> Result<()> {
+    stream.write_all(request).and_then(|()| stream.flush()).context("send")?;
+    copy_chunked(&mut io::BufReader::with_capacity(READ_BYTES, stream), out)
+}
+
+fn copy_chunked(from: &mut impl BufRead, out: &mut impl Write) -> Result<()> {
+    let status = read_line(from)?;
+    ensure!(status.starts_with("HTTP/1.1 200"), "the answer is {status:?}");
+    let mut is_chunked = false;
+    loop {
+        let line = read_line(from)?;
+        if line.is_empty() {
+            break;
+        }
+        is_chunked |= line.eq_ignore_ascii_case("transfer-encoding: chunked");
+    }
+    ensure!(is_chunked, "the answer is not chunked");
+    loop {
+        let size = u64::from_str_radix(&read_line(from)?, 16).context("a chunk's size is no number")?;
+        if size == 0 {
+            return Ok(());
+        }
+        io::copy(&mut from.take(size), out).context("copy a chunk")?;
+        ensure!(read_line(from)?.is_empty(), "a chunk is longer than it says");
+    }
+}
+
+/// A line without its end.
+fn read_line(from: &mut impl BufRead) -> Result<String> {
+    let mut line = String::new();
+    from.take(READ_BYTES as u64).read_line(&mut line).context("receive")?;
+    line.strip_suffix("\r\n").map(str::to_owned).context("the answer is cut short")
+}
+
 /// Asks once, over a connection of its own and on a thread of its own. The answer's body is JSON, or nothing (`Null`).
 pub(crate) async fn call(
     (address, access): (SocketAddr, &Access),
@@ -321,6 +356,19 @@ mod tests {
         let answer = answer(with_more.as_bytes()).unwrap().unwrap();
         assert_eq!(answer.length, text.len());
         (answer.status, answer.body.into_owned(), answer.closes)
+    }
+
+    #[test]
+    fn a_download_is_whole_or_an_error() {
+        let answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nhel\r\nA\r\nlo there, \r\n0\r\n";
+        let mut body = Vec::new();
+        copy_chunked(&mut &answer[..], &mut body).unwrap();
+        assert_eq!(body, b"hello there, ");
+        for end in 0..answer.len() {
+            assert!(copy_chunked(&mut &answer[..end], &mut io::sink()).is_err(), "{end} bytes");
+        }
+        let refusal = b"HTTP/1.1 503 Service Unavailable\r\ntransfer-encoding: chunked\r\n\r\n0\r\n";
+        assert!(copy_chunked(&mut &refusal[..], &mut io::sink()).unwrap_err().to_string().contains("503"));
     }
 
     #[test]

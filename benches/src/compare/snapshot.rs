@@ -6,6 +6,8 @@
 //! etcd has no restore into a running cluster. As its documentation says, all nodes are stopped, `etcdctl` restores each data folder, and all are
 //! started. The restore is over when they are healthy. What `etcdctl` alone takes for one folder is reported too.
 
+use std::fs::File;
+use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -17,9 +19,10 @@ use serde_json::json;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
+use crate::load::on_a_thread;
 use crate::process::Processes;
 use crate::servers::{Cluster, Maker, Node};
-use crate::wire::{ask, call, done, request};
+use crate::wire::{Stream, ask, call, done, download, request};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -55,14 +58,16 @@ pub(super) async fn save(cluster: &Cluster, folder: &Path) -> Result<Saved> {
         options.extend(cluster.access.authority().map(|file| format!("--cacert={}", file.display())));
         return Ok(Saved { seconds: etcdctl_snapshot("save", &file, options).await?, file });
     }
-    let begin = Instant::now();
-    let (status, snapshot) =
-        ask((leader, &cluster.access), request("GET", SNAPSHOT, Some(&cluster.token), b"")).await.context("save a snapshot")?;
-    ensure!(status == 200, "save a snapshot: {status}");
-    // etcdctl syncs its file, too.
-    let written = std::fs::write(&file, snapshot).and_then(|()| std::fs::File::open(&file)?.sync_all());
-    written.with_context(|| format!("write {}", file.display()))?;
-    Ok(Saved { file, seconds: begin.elapsed().as_secs_f64() })
+    let (access, request) = (cluster.access.clone(), request("GET", SNAPSHOT, Some(&cluster.token), b""));
+    // Like etcdctl, it writes the file while the snapshot arrives, and syncs it.
+    let save = move || {
+        let begin = Instant::now();
+        let mut out = BufWriter::new(File::create(&file).with_context(|| format!("create {}", file.display()))?);
+        download(&mut Stream::open(leader, &access)?, &request, &mut out)?;
+        out.flush().and_then(|()| out.get_ref().sync_all()).with_context(|| format!("write {}", file.display()))?;
+        Ok(Saved { file, seconds: begin.elapsed().as_secs_f64() })
+    };
+    on_a_thread("save", save).await.context("save a snapshot")
 }
 
 /// Restores a snapshot, and removes its file.
