@@ -2,6 +2,7 @@
 //!
 //! Always: samples are taken of the nodes' processes only, by `perf`, after a warm-up; what is kernel is told by its colour.
 
+mod parts;
 mod picture;
 mod stacks;
 
@@ -9,7 +10,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use tokio::process::Command;
 use tokio::time::sleep;
 
@@ -48,6 +49,9 @@ pub(crate) struct Flame {
     /// How long it is looked at
     #[arg(long, value_name = "SECONDS", default_value_t = 4.0, value_parser = crate::args::seconds)]
     seconds: f64,
+    /// By Conclave's gRPC API: writes and reads only
+    #[arg(long)]
+    grpc: bool,
     /// Only the node that leads
     #[arg(long)]
     leader_only: bool,
@@ -64,6 +68,7 @@ pub(crate) struct Flame {
 
 /// Starts three nodes, has them work, looks, draws.
 pub(crate) async fn run(args: &Flame, folder: &Path, processes: &mut Processes) -> Result<()> {
+    ensure!(!args.grpc || matches!(args.operation, Operation::Write | Operation::Read), "--grpc needs --operation write or read");
     let program = conclave::program(args.conclave.as_deref()).await?;
     let certs = servers::certificates(&program, folder, NODES).await?;
     let site = Site { folder, certs: &certs, access: Access::default(), nodes: NODES };
@@ -73,7 +78,7 @@ pub(crate) async fn run(args: &Flame, folder: &Path, processes: &mut Processes) 
     compare::fill(&cluster, secrets).await?;
     let (warm_up, looked_at) = (Duration::from_secs(1), Duration::from_secs_f64(args.seconds));
     let work = Work {
-        protocol: Protocol::Http,
+        protocol: if args.grpc { Protocol::Grpc } else { Protocol::Http },
         operation: args.operation,
         dialect: cluster.maker.dialect(),
         pace: Pace::Closed,
@@ -108,7 +113,9 @@ pub(crate) async fn run(args: &Flame, folder: &Path, processes: &mut Processes) 
         std::fs::write(file, text).with_context(|| format!("write {}", file.display()))?;
     }
     let nodes = if args.leader_only { "the leader" } else { "all nodes" };
-    let each = measured.servers_time.seconds() / measured.latencies.len().max(1) as f64 * 1e6;
+    let answers = measured.latencies.len().max(1) as f64;
+    let cost = parts::Cost { nodes: measured.servers_time.seconds() / answers, generator: measured.own_time.as_secs_f64() / answers };
+    let each = cost.nodes * 1e6;
     let title = format!(
         "{}, {} B, {} clients via {}: processor time of {nodes} ({:.0} answers/s, {each:.0} us each on all nodes)",
         args.operation.name(),
@@ -119,6 +126,10 @@ pub(crate) async fn run(args: &Flame, folder: &Path, processes: &mut Processes) 
     );
     let root = stacks::Frame::tree(&stacks);
     crate::print(&format!("{title}\n{}", stacks::told(&stacks)))?;
+    if !args.leader_only {
+        let processors = std::thread::available_parallelism().context("count the processors")?;
+        crate::print(&parts::report(&stacks, cost, processors.get()))?;
+    }
     std::fs::write(&args.svg, picture::draw(&title, &root)).with_context(|| format!("write {}", args.svg.display()))
 }
 
