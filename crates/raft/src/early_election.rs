@@ -1,9 +1,9 @@
-//! Starts an election as soon as the lease of a leader has run out whose process has ended.
+//! If the leader's process has ended, starts an election as soon as its lease has run out.
 //!
 //! Raft's timer adds a random time to the lease, which gives a slow leader another chance and keeps candidates apart (Ongaro, "Consensus: Bridging
 //! Theory and Practice", 2014, section 3.4). A leader that refuses connections is not slow, and its followers can take turns in the order of their ids.
 //!
-//! Always: this only asks Raft for a pre-vote, which no voter grants within a lease. So a wrong guess changes no term and no leader. A leader that is
+//! Always: this only asks Raft for a pre-vote, which no voter grants within a lease. So a leader that a quorum hears stays. A leader that is
 //! merely silent, as after a power cut, is left to Raft's timer.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::start::Timing;
 use crate::tasks::Tasks;
 use crate::transport::{Peer, Transport, TransportError};
 
-/// Turns of all followers together, one heartbeat apart. A follower that was refused stands again, as the other's lease may just have ended later.
+/// Turns of all followers together, one heartbeat apart. With three nodes each has two, since a voter refuses until its own wait for the lease ends.
 const TURNS_MAX: usize = 4;
 
 /// Watches the leader of this node.

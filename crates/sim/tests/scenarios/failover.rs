@@ -1,4 +1,4 @@
-//! How soon a leader is replaced: one whose process has ended right after its lease, one that is only silent by Raft's timer.
+//! How soon a leader is replaced: right after its lease if its process has ended, and by Raft's timer if it is only silent.
 
 use std::time::Duration;
 
