@@ -11,6 +11,7 @@ use types::NodeId;
 
 use crate::check::ReplicaCheck;
 use crate::cluster_view::{ClusterView, Status};
+use crate::commit_notices::CommitNotices;
 use crate::config::{Member, TypeConfig};
 use crate::data_folder::DataFolder;
 use crate::forward::Forwarder;
@@ -69,6 +70,7 @@ pub(crate) struct Core {
     pub(crate) termination: Arc<Termination>,
     pub(crate) proofs: Arc<Proofs>,
     pub(crate) proposer: Proposer,
+    pub(crate) commit_notices: Arc<CommitNotices>,
     pub(crate) lease: LeaderLease,
     pub(crate) leader_reads: Arc<LeaderReads>,
     pub(crate) leader_contact: LeaderContact,

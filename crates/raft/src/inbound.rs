@@ -9,7 +9,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderError};
 use openraft::vote::RaftLeaderId as _;
 use proto::peer;
-use types::NodeId;
+use types::{Index, NodeId};
 
 use crate::check;
 use crate::codec::{self, CodecError};
@@ -202,7 +202,10 @@ impl Inbound {
         use peer::read_index_response::Outcome;
         let consistency = if request.quorum { ReadConsistency::Quorum } else { ReadConsistency::Lease };
         let outcome = match self.core.leader_reads.read_index(consistency).await {
-            Ok(position) => Outcome::ReadIndex(peer::ReadIndex { position: Some(codec::position_to_peer(&position)) }),
+            Ok(position) => {
+                self.core.commit_notices.hurry(Index(position.index()));
+                Outcome::ReadIndex(peer::ReadIndex { position: Some(codec::position_to_peer(&position)) })
+            }
             Err(leader) => Outcome::Leader(leader.map(|id| id.to_string()).unwrap_or_default()),
         };
         peer::ReadIndexResponse { outcome: Some(outcome) }
@@ -241,7 +244,10 @@ impl Inbound {
             let mut results = results.map_err(|_| InboundError::Stopped).inspect_err(|_| ended())?;
             while let Some(result) = results.next().await {
                 let outcome = match result {
-                    Ok(Ok(response)) => outcome_to_peer(response.log_id.index(), response.response),
+                    Ok(Ok(response)) => {
+                        self.core.commit_notices.hurry(Index(response.log_id.index()));
+                        outcome_to_peer(response.log_id.index(), response.response)
+                    }
                     Ok(Err(error)) => refusal_to_peer(error),
                     Err(_) => peer::propose_outcome::Outcome::Unknown("raft has stopped".into()),
                 };

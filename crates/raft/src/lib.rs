@@ -8,6 +8,7 @@ mod check;
 mod check_quorum;
 mod cluster_view;
 mod codec;
+mod commit_notices;
 mod config;
 mod data_folder;
 mod early_election;

@@ -19,6 +19,7 @@ use types::{NodeId, Term};
 
 use crate::addresses::Addresses;
 use crate::codec::{self, CodecError};
+use crate::commit_notices::CommitNotices;
 use crate::config::{Member, TypeConfig, Vote};
 use crate::leaderless::PeerErrors;
 use crate::machine::blocking;
@@ -44,6 +45,7 @@ pub(crate) struct Network {
     pub(crate) removal: Arc<RemovalDetector>,
     pub(crate) peer_progress: Arc<PeerProgress>,
     pub(crate) quorum_acks: Arc<QuorumAcks>,
+    pub(crate) commit_notices: Arc<CommitNotices>,
 }
 
 impl Network {
@@ -55,6 +57,7 @@ impl Network {
             removal: Arc::new(RemovalDetector::new()),
             peer_progress: Arc::default(),
             quorum_acks: Arc::default(),
+            commit_notices: Arc::default(),
         }
     }
 }
@@ -181,7 +184,7 @@ impl NetBackoff<TypeConfig> for Connection {
 impl NetStreamAppend<TypeConfig> for Connection {
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         _option: RPCOption,
     ) -> futures::future::BoxFuture<
         's,
@@ -190,7 +193,8 @@ impl NetStreamAppend<TypeConfig> for Connection {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let Network { transport, addresses, peer_errors, quorum_acks, .. } = self.network.clone();
+        let Network { transport, addresses, peer_errors, quorum_acks, commit_notices, .. } = self.network.clone();
+        let mut input = commit_notices.coalesce(input).boxed();
         let unanswered = Unanswered::new(self.peer.id.clone(), &quorum_acks);
         let (sending, peer) = (unanswered.clone(), Arc::clone(&self.peer));
         async move {

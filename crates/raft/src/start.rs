@@ -197,6 +197,7 @@ impl Raft {
             leader_contact: LeaderContact::new(cluster.clone(), lease.clone(), Arc::clone(&network.peer_errors)),
             known_members: Arc::new(KnownMembers::new(cluster.clone(), Arc::clone(&transport), tasks.clone(), lost)),
             check: Arc::new(ReplicaCheck::new(cluster.clone(), transport, checkpoints)),
+            commit_notices: Arc::clone(&network.commit_notices),
             level: AppliedLevel::new(level_record, parts.feature_levels),
             raft,
             tasks,
