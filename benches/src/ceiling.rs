@@ -49,6 +49,7 @@ pub(crate) async fn measure(clients: usize) -> Result<Ceiling> {
         access: Access::default(),
         token: "none".to_owned(),
         secrets,
+        seed: 0,
         warm_up: WARM_UP,
         duration: DURATION,
         processes: Vec::new(),

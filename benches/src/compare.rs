@@ -87,6 +87,7 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
         tls: args.tls,
         secrets: args.secrets(),
         seconds,
+        rounds: args.rounds,
         machine,
         servers,
         floor: None,
@@ -95,7 +96,7 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
     };
     crate::print(&report.head())?;
     let mut audit = false;
-    for cell in cells {
+    for (number, cell) in (0..).zip(cells) {
         if cell.audit != audit {
             audit = cell.audit;
             for cluster in clusters.iter().filter(|cluster| cluster.maker != Maker::Etcd) {
@@ -106,27 +107,7 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
         if concerns_floor {
             report.floor = floor::measure(folder, report.floor)?;
         }
-        let (mut row, mut histograms) = (Row { cell, figures: Vec::new() }, String::new());
-        for cluster in &clusters {
-            processes.all_run()?;
-            let figures = match cell.refusal(cluster.maker) {
-                Some(_) => None,
-                None => {
-                    let work = work(args, cluster, cell).await?;
-                    let (probed, duration) =
-                        (folder.to_owned(), if args.histogram { work.warm_up + work.duration } else { Duration::ZERO });
-                    let probe = load::on_a_thread("probe", move || machine::slowest_sync(&probed, duration));
-                    let (measured, slowest_sync) = tokio::try_join!(load::measure(work), probe)
-                        .with_context(|| format!("{}: {}", cluster.maker.name(), cell.title()))?;
-                    if args.histogram {
-                        let resident_bytes = machine::resident_bytes(&cluster.processes()) / NODES as u64;
-                        histograms += &report::histogram(cluster.maker, &measured.latencies, slowest_sync, resident_bytes);
-                    }
-                    Some(Figures::from(measured))
-                }
-            };
-            row.figures.push(figures);
-        }
+        let (row, histograms) = measure(args, cell, number, &clusters, folder, processes).await?;
         if concerns_floor {
             report.floor = floor::measure(folder, report.floor)?;
         }
@@ -156,6 +137,43 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
     }
     eprintln!("all took {:.0} s", begin.elapsed().as_secs_f64());
     Ok(())
+}
+
+/// Measures the cell with this number on each cluster in turn, in as many rounds as were asked for. Returns its row and the text of its histograms.
+async fn measure(
+    args: &Compare,
+    cell: Cell,
+    number: u64,
+    clusters: &[Cluster],
+    folder: &Path,
+    processes: &mut Processes,
+) -> Result<(Row, String)> {
+    let mut sums: Vec<Option<Measured>> = clusters.iter().map(|_| None).collect();
+    let mut histograms = String::new();
+    let mut slowest_syncs = vec![Duration::ZERO; clusters.len()];
+    for round in 1..=args.rounds {
+        let mut turns: Vec<_> = clusters.iter().enumerate().filter(|(_, cluster)| cell.refusal(cluster.maker).is_none()).collect();
+        // What a cluster leaves to be done in the background does not always weigh on the same successor.
+        if round % 2 == 0 {
+            turns.reverse();
+        }
+        for (at, cluster) in turns {
+            processes.all_run()?;
+            let work = work(args, cluster, cell, number << u8::BITS | u64::from(round)).await?;
+            let (probed, duration) = (folder.to_owned(), if args.histogram { work.warm_up + work.duration } else { Duration::ZERO });
+            let probe = load::on_a_thread("probe", move || machine::slowest_sync(&probed, duration));
+            let (measured, slowest_sync) =
+                tokio::try_join!(load::measure(work), probe).with_context(|| format!("{}: {}", cluster.maker.name(), cell.title()))?;
+            slowest_syncs[at] = slowest_sync.max(slowest_syncs[at]);
+            let sum = sums[at].take().into_iter().fold(measured, Measured::plus);
+            if args.histogram && round == args.rounds {
+                let resident_bytes = machine::resident_bytes(&cluster.processes()) / NODES as u64;
+                histograms += &report::histogram(cluster.maker, &sum.latencies, slowest_syncs[at], resident_bytes);
+            }
+            sums[at] = Some(sum);
+        }
+    }
+    Ok((Row { cell, figures: sums.into_iter().map(|sum| sum.map(Figures::from)).collect() }, histograms))
 }
 
 /// The programs of those who are asked for; one that is not there is said, and left out unless it was named.
@@ -198,6 +216,7 @@ pub(crate) async fn once(cluster: &Cluster, operation: Operation, secrets: Secre
         access: cluster.access.clone(),
         token: cluster.token.clone(),
         secrets,
+        seed: 0,
         warm_up: Duration::ZERO,
         duration: Duration::ZERO,
         processes: Vec::new(),
@@ -205,7 +224,7 @@ pub(crate) async fn once(cluster: &Cluster, operation: Operation, secrets: Secre
     .await
 }
 
-async fn work(args: &Compare, cluster: &Cluster, cell: Cell) -> Result<Work> {
+async fn work(args: &Compare, cluster: &Cluster, cell: Cell, seed: u64) -> Result<Work> {
     let secrets = cells::secrets_of(args, cell.value_bytes);
     let needed = cell.clients * if cell.operation == Operation::Transaction { TRANSACTION_KEYS } else { 1 };
     if (secrets.count as usize) < needed {
@@ -225,6 +244,7 @@ async fn work(args: &Compare, cluster: &Cluster, cell: Cell) -> Result<Work> {
         access: cluster.access.clone(),
         token: cluster.token.clone(),
         secrets,
+        seed,
         warm_up: args.warm_up(),
         duration: Duration::from_secs_f64(args.seconds()),
         processes: cluster.processes(),

@@ -87,6 +87,7 @@ pub(crate) async fn run(args: &Flame, folder: &Path, processes: &mut Processes) 
         access: cluster.access.clone(),
         token: cluster.token.clone(),
         secrets,
+        seed: 0,
         warm_up,
         duration: looked_at + MARGIN,
         processes: cluster.processes(),

@@ -58,6 +58,8 @@ pub(crate) struct Work {
     pub(crate) access: Access,
     pub(crate) token: String,
     pub(crate) secrets: Secrets,
+    /// Decides which secrets are asked for. Equal seeds ask for the same ones, which a server may still have in its caches.
+    pub(crate) seed: u64,
     pub(crate) warm_up: Duration,
     pub(crate) duration: Duration,
     /// The servers' processes, to see what they cost.
@@ -85,6 +87,20 @@ impl Measured {
     /// Answers a second.
     pub(crate) fn rate(&self) -> f64 {
         (self.latencies.len() - self.unanswered) as f64 / self.window.as_secs_f64()
+    }
+
+    /// Two measurements of the same work, as one.
+    pub(crate) fn plus(mut self, more: Measured) -> Measured {
+        self.latencies += more.latencies;
+        Measured {
+            latencies: self.latencies,
+            window: self.window + more.window,
+            failures: self.failures + more.failures,
+            first_failure: self.first_failure.or(more.first_failure),
+            unanswered: self.unanswered + more.unanswered,
+            servers_time: self.servers_time.plus(more.servers_time),
+            own_time: self.own_time + more.own_time,
+        }
     }
 }
 
@@ -127,7 +143,7 @@ impl Choice {
         let secrets = u64::from(work.secrets.count);
         let (client, clients) = (client as u64, work.clients as u64);
         let (first, step) = if is_write { (client % secrets, clients) } else { (0, 1) };
-        let state = client.wrapping_mul(0xA076_1D64_78BD_642F) ^ u64::from(is_write);
+        let state = (work.seed * clients + client).wrapping_mul(0xA076_1D64_78BD_642F) ^ u64::from(is_write);
         let taken = (work.pace == Pace::Once).then_some(0);
         Choice { state, first, step, count: (secrets - first).div_ceil(step), taken }
     }
@@ -174,6 +190,7 @@ mod tests {
             access: Access::default(),
             token: String::new(),
             secrets: Secrets { count: 100, value_bytes: 256 },
+            seed: 0,
             warm_up: Duration::ZERO,
             duration: Duration::ZERO,
             processes: Vec::new(),
@@ -209,6 +226,18 @@ mod tests {
         for ten in chosen(Pace::Closed, 5, true, 10).chunks(10) {
             assert_eq!(ten.iter().collect::<BTreeSet<_>>().len(), 10);
         }
+    }
+
+    #[test]
+    fn rounds_add_up_by_time_and_not_by_rate() {
+        let round = |answers, seconds| {
+            let mut latencies = histogram();
+            latencies.saturating_record_n(1000, answers);
+            let (window, servers_time) = (Duration::from_secs(seconds), ProcessorTime::default());
+            Measured { latencies, window, failures: 1, first_failure: None, unanswered: 0, servers_time, own_time: window }
+        };
+        let sum = round(100, 1).plus(round(100, 3));
+        assert_eq!((sum.rate(), sum.failures, sum.own_time.as_secs()), (50.0, 2, 4));
     }
 
     #[test]

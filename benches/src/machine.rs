@@ -211,6 +211,10 @@ fn filesystem(folder: &Path) -> Option<String> {
 pub(crate) struct ProcessorTime(Duration);
 
 impl ProcessorTime {
+    pub(crate) fn plus(self, more: ProcessorTime) -> ProcessorTime {
+        ProcessorTime(self.0 + more.0)
+    }
+
     pub(crate) fn since(self, earlier: ProcessorTime) -> ProcessorTime {
         ProcessorTime(self.0.saturating_sub(earlier.0))
     }

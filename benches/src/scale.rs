@@ -38,6 +38,8 @@ const WRITERS: u32 = 32;
 /// Until a cluster has nothing left to do after writes, and for how long it is watched then.
 const SETTLE: Duration = Duration::from_secs(15);
 const IDLE: Duration = Duration::from_secs(30);
+/// Enough for the last flush and its merge. Longer, and an idle table would begin to collect all of its garbage.
+const GROWTH_AFTERMATH: Duration = Duration::from_secs(3);
 const WARM_UP: Duration = Duration::from_millis(500);
 
 /// How far it goes.
@@ -55,6 +57,10 @@ pub(crate) struct Scale {
     /// Only the processor time of a cluster that does nothing: without rotated secrets, and with so many
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rotations: Option<u32>,
+    /// Only the cost of a write with --secrets, relative to that with 1000: two clusters take turns for so many rounds. A million secrets
+    /// are written to a snapshot every six minutes, so a shorter run may miss that cost
+    #[arg(long, value_name = "ROUNDS", conflicts_with_all = ["rotations", "only_leases"], value_parser = clap::value_parser!(u16).range(1..=1000))]
+    growth: Option<u16>,
     /// How long each cell is measured
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0, value_parser = crate::args::seconds)]
     seconds: f64,
@@ -79,6 +85,10 @@ pub(crate) async fn run(args: &Scale, folder: &Path, processes: &mut Processes) 
         let site = Site { folder, certs: &certs, access: Access::default(), nodes: servers::NODES };
         let cluster = Cluster::start(Maker::Conclave, &program, &site, processes).await?;
         return by_rotations(count, &cluster).await;
+    }
+    if let Some(rounds) = args.growth {
+        let site = Site { folder, certs: &certs, access: Access::default(), nodes: servers::NODES };
+        return growth(args, rounds, &program, &site, processes).await;
     }
     if args.leases > 0 {
         let below = folder.join("leases");
@@ -148,6 +158,47 @@ async fn by_secrets(args: &Scale, cluster: &Cluster) -> Result<()> {
     crate::print(&format!("\n| secrets | memory of a node, MiB | disk of a node, MiB |\n|---|---|---|\n{weights}"))
 }
 
+/// What a write costs in a cluster with few secrets and in one with many. They take turns, so that a machine whose speed changes favours neither. A
+/// cluster is also charged for the merges and snapshots that it does during the other's turn, and right after the last one.
+async fn growth(args: &Scale, rounds: u16, program: &Path, site: &Site<'_>, processes: &mut Processes) -> Result<()> {
+    let mut clusters = Vec::new();
+    for (name, count) in [("few", 1000), ("many", args.secrets)] {
+        let folder = site.folder.join(name);
+        std::fs::create_dir(&folder).with_context(|| format!("make {}", folder.display()))?;
+        let site = Site { folder: &folder, access: site.access.clone(), ..*site };
+        let cluster = Cluster::start(Maker::Conclave, program, &site, processes).await?;
+        // The same work in both. Otherwise only the few secrets would reach their limit of versions, and each write there would delete one.
+        let one_version = json!({ "max_versions": 1 });
+        let config = leader_client(&cluster).await?.request(Method::Post, "secret/config").body(&one_version).send().await;
+        config.context("limit the versions of secrets")?;
+        let secrets = Secrets { count, value_bytes: USUAL_BYTES };
+        eprintln!("writing {count} secrets");
+        compare::fill(&cluster, secrets).await?;
+        clusters.push((cluster, secrets));
+    }
+    tokio::time::sleep(SETTLE).await;
+    let before: Vec<_> = clusters.iter().map(|(cluster, _)| machine::processor_time(&cluster.processes())).collect();
+    let mut turns: Vec<Vec<Measured>> = clusters.iter().map(|_| Vec::new()).collect();
+    for round in 0..rounds {
+        for ((cluster, secrets), turns) in clusters.iter().zip(&mut turns) {
+            // Without a warm-up, because its writes would be paid for and not counted.
+            let work = work(args, cluster, Operation::Write, USUAL_CLIENTS, *secrets).await?;
+            turns.push(measure(Work { seed: round.into(), warm_up: Duration::ZERO, ..work }).await?);
+        }
+    }
+    tokio::time::sleep(GROWTH_AFTERMATH).await;
+    let mut text = "\n| secrets | writes/s | p99 ms | us each | relative | memory of a node, MiB |\n|---|---|---|---|---|---|\n".to_owned();
+    let mut first = None;
+    for (((cluster, secrets), turns), before) in clusters.iter().zip(turns).zip(before) {
+        let sum = turns.into_iter().reduce(Measured::plus).context("there is at least one round")?;
+        let each = machine::processor_time(&cluster.processes()).since(before).seconds() / sum.latencies.len().max(1) as f64;
+        let (relative, p99) = (each / *first.get_or_insert(each), milliseconds(Percentiles::of(&sum.latencies).p99));
+        let memory = (machine::resident_bytes(&cluster.processes()) / cluster.nodes.len() as u64) >> 20;
+        text.push_str(&format!("| {} | {:.0} | {p99} | {:.0} | {relative:.2} | {memory} |\n", secrets.count, sum.rate(), each * 1e6));
+    }
+    crate::print(&text)
+}
+
 /// How long a cluster takes from its start to the first read, with no leases and with many: they are kept in the order of their ends, so that
 /// nobody has to go through them.
 async fn by_leases(leases: u32, mut cluster: Cluster, processes: &mut Processes) -> Result<()> {
@@ -173,11 +224,15 @@ async fn by_leases(leases: u32, mut cluster: Cluster, processes: &mut Processes)
     ))
 }
 
-/// What rotated secrets cost while none of them is due.
-async fn by_rotations(rotations: u32, cluster: &Cluster) -> Result<()> {
+async fn leader_client(cluster: &Cluster) -> Result<Client> {
     let address = cluster.addresses(Via::Leader).await?.first().context("a cluster has a leader")?.to_string();
     let builder = Client::builder().addresses([format!("http://{address}")]).token(cluster.token.clone().into());
-    let client = builder.build().context("make a client")?;
+    builder.build().context("make a client")
+}
+
+/// What rotated secrets cost while none of them is due.
+async fn by_rotations(rotations: u32, cluster: &Cluster) -> Result<()> {
+    let client = leader_client(cluster).await?;
     let write = async |path: &str, body: serde_json::Value| {
         client.request(Method::Post, path).body(&body).send().await.map(drop).with_context(|| format!("write {path}"))
     };
@@ -225,7 +280,11 @@ async fn row_of_one(args: &Scale, cluster: &Cluster, secrets: Secrets) -> Result
 }
 
 async fn cell(args: &Scale, cluster: &Cluster, operation: Operation, clients: usize, secrets: Secrets) -> Result<Measured> {
-    let measured = load::measure(Work {
+    measure(work(args, cluster, operation, clients, secrets).await?).await
+}
+
+async fn work(args: &Scale, cluster: &Cluster, operation: Operation, clients: usize, secrets: Secrets) -> Result<Work> {
+    Ok(Work {
         protocol: Protocol::Http,
         operation,
         dialect: cluster.maker.dialect(),
@@ -235,11 +294,15 @@ async fn cell(args: &Scale, cluster: &Cluster, operation: Operation, clients: us
         access: cluster.access.clone(),
         token: cluster.token.clone(),
         secrets,
+        seed: 0,
         warm_up: WARM_UP,
         duration: Duration::from_secs_f64(args.seconds),
         processes: cluster.processes(),
     })
-    .await?;
+}
+
+async fn measure(work: Work) -> Result<Measured> {
+    let measured = load::measure(work).await?;
     if let Some(failure) = &measured.first_failure {
         eprintln!("{} requests failed, the first with: {failure}", measured.failures);
     }

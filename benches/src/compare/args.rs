@@ -49,6 +49,9 @@ pub(crate) struct Compare {
     /// How long each cell is measured, after its warm-up [default: 2, or 1 with --quick]
     #[arg(long, value_name = "SECONDS", value_parser = crate::args::seconds)]
     seconds: Option<f64>,
+    /// How often each cell is measured, on one cluster after another; a row is the sum. More rounds even out a machine whose speed changes
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=100))]
+    pub(crate) rounds: u8,
     /// What is done to the clusters besides [default: all; none when cells are asked for by name]
     #[arg(long, value_enum, value_delimiter = ',')]
     scenario: Vec<Scenario>,

@@ -31,6 +31,8 @@ pub(super) struct Report {
     pub(super) tls: bool,
     pub(super) secrets: u32,
     pub(super) seconds: f64,
+    /// How often each cell was measured for so long.
+    pub(super) rounds: u8,
     pub(super) machine: Machine,
     pub(super) servers: Vec<Server>,
     /// Measured around the single client's writes.
@@ -111,7 +113,9 @@ impl Report {
             self.secrets
         )
         .expect(WRITES);
-        writeln!(text, "           each cell {} s on one cluster after another, while the others stand idle", self.seconds).expect(WRITES);
+        let (rounds, seconds) = (self.rounds, self.seconds);
+        writeln!(text, "           each cell {rounds} x {seconds} s on one cluster after another, while the others stand idle")
+            .expect(WRITES);
         writeln!(
             text,
             "columns    answers/s; latency in ms; us of processor time for each answer: nodes + load generator; processors kept busy"
