@@ -80,6 +80,27 @@ async fn a_leader_that_is_asked_to_stop_hands_over_and_loses_nothing() {
     cluster.assert_sound();
 }
 
+/// Found by a review from outside: it still named the dead leader, and answered 200.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_hears_no_leader_says_so_to_load_balancers() {
+    let mut cluster = Cluster::builder().open().await;
+    let leader = cluster.leader().await;
+    let port = cluster.nodes[(leader + 1) % 3].api_port;
+    let becomes = async |what, want| {
+        eventually(what, Duration::from_secs(60), async || match raw::request(port, "GET /v1/sys/health", &[], "").status {
+            status if status == want => Ok(()),
+            status => Err(format!("{status}")),
+        })
+        .await;
+    };
+    becomes("it is active", 200).await;
+    // The other follower first, so that no election takes place.
+    for other in [(leader + 2) % 3, leader] {
+        cluster.nodes[other].kill();
+    }
+    becomes("it is a standby", 429).await;
+}
+
 /// Load balancers would else send clients to a node that can answer nobody, for ever.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_has_lost_its_quorum_says_so_to_load_balancers() {

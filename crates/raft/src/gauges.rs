@@ -29,6 +29,8 @@ pub struct Gauges {
     pub unproven: u64,
     /// At the leader: the time since a quorum last answered it. `None` elsewhere.
     pub quorum_silence: Option<Duration>,
+    /// The time since this node last took a request of another leader. `None`: it has taken none since its start.
+    pub leader_silence: Option<Duration>,
     /// At the leader: the other members, in the order of their ids. Empty elsewhere.
     pub followers: Vec<Follower>,
 }
@@ -47,7 +49,7 @@ pub struct Follower {
 impl Raft {
     /// Figures of this node for monitoring.
     pub fn gauges(&self) -> Gauges {
-        let Core { cluster, replica, data_folder, proofs, .. } = &*self.core;
+        let Core { cluster, replica, data_folder, proofs, participation, .. } = &*self.core;
         let table = replica.applied();
         let disk_free_bytes = data_folder.free_bytes().ok();
         let metrics = cluster.metrics();
@@ -71,6 +73,7 @@ impl Raft {
                 .last_quorum_acked
                 .as_ref()
                 .map(|heard| if metrics.membership_config.membership().voter_ids().count() > 1 { heard.elapsed() } else { Duration::ZERO }),
+            leader_silence: participation.leader_heard().map(|heard| heard.elapsed()),
             followers: followers.collect(),
         }
     }

@@ -57,9 +57,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Ready is what is open and reaches the leader.
+          # Ready is what is open and reaches the leader. Such a follower answers 200 too; standbyok would also pass a node without a leader.
           readinessProbe:
-            httpGet: { path: "/v1/sys/health?standbyok=true", port: api, scheme: HTTPS }
+            httpGet: { path: "/v1/sys/health", port: api, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2

@@ -569,17 +569,22 @@ impl ParameterGroup for HealthCodes {
     }
 }
 
-/// A leader that has not heard a quorum for so long serves nobody. It does not know yet whether another one leads.
-const QUORUM_SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+/// A leader that has not heard a quorum for so long serves nobody, nor does a follower that has not heard its leader. Neither knows whether
+/// another node leads.
+const SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Whether this node has nobody to ask: no leader, or, leading itself, no quorum.
+/// Whether this node has nobody to ask: it hears no leader, or, leading itself, no quorum.
 fn is_alone(app: &AppState) -> bool {
     let status = app.raft.status();
-    let is_unheard = || {
-        let has_others = status.members.iter().filter(|info| info.voter).count() > 1;
-        has_others && app.raft.gauges().quorum_silence.is_some_and(|silence| silence > QUORUM_SILENCE_MAX)
-    };
-    status.leader.as_ref().is_none_or(|leader| *leader == app.node_id && is_unheard())
+    match &status.leader {
+        None => true,
+        Some(leader) if *leader == app.node_id => {
+            let has_others = status.members.iter().filter(|info| info.voter).count() > 1;
+            has_others && app.raft.gauges().quorum_silence.is_some_and(|silence| silence > SILENCE_MAX)
+        }
+        // Raft names the last leader until there is another.
+        Some(_) => app.raft.gauges().leader_silence.is_none_or(|silence| silence > SILENCE_MAX),
+    }
 }
 
 /// Every unsealed node serves reads and writes, so each is "active" to a load balancer (200), unless it reaches no leader, or leads without a quorum:
