@@ -285,7 +285,13 @@ impl Rounds {
             Route::Here => self.leader_reads.read_index(self.consistency).await.ok().map(|id| codec::position_of(&id).index),
             Route::There(leader) => {
                 let request = peer::ReadIndexRequest { quorum: self.consistency == ReadConsistency::Quorum };
-                let answer = self.network.transport.read_index(leader, request).await;
+                let mut changes = self.cluster.changes();
+                let answer = tokio::select! {
+                    biased;
+                    answer = self.network.transport.read_index(Arc::clone(&leader), request) => answer,
+                    // A leader that has gone silent must not hold up the reads that its successor can answer.
+                    _ = changes.wait_for(|now| now.current_leader.as_ref() != Some(&leader.id)) => return None,
+                };
                 if let Err(TransportError::NotAdmitted { .. }) = &answer {
                     self.network.removal.refused();
                 }

@@ -103,3 +103,28 @@ fn a_leader_that_is_only_silent_keeps_the_time_that_the_timer_gives_it() {
         });
     }
 }
+
+/// Found by a review from outside: reads waited until their request to the old leader had timed out.
+#[test]
+fn a_read_does_not_wait_for_a_silent_leader_that_has_a_successor() {
+    for seed in SEEDS.take(3) {
+        with_leader(3, QUICK_SYNC, seed, async |cluster, leader| {
+            for other in cluster.nodes.iter() {
+                cluster.network.cut(&cluster.nodes[leader].id, &other.id);
+                cluster.network.cut(&other.id, &cluster.nodes[leader].id);
+            }
+            // Shortly before the earliest election.
+            sleep(timer_min() - QUICK_SYNC).await;
+            let follower = &cluster.nodes[(leader + 1) % 3].life().expect("it runs").raft;
+            let (elected, read) = tokio::join!(
+                async {
+                    wait_for_successor(cluster, leader).await;
+                    Instant::now()
+                },
+                async { follower.read().await.map(|_| Instant::now()).expect("the successor answers") }
+            );
+            assert!(read < elected + Duration::from_millis(100), "seed {seed}: {:?} after the election", read - elected);
+            cluster.network.heal();
+        });
+    }
+}
