@@ -34,6 +34,14 @@ fn with_leader(nodes: u64, sync: Duration, seed: u64, test: impl AsyncFnOnce(&mu
     });
 }
 
+/// Drops all messages from and to a node, which goes on running.
+fn isolate(cluster: &Cluster, at: usize) {
+    for other in cluster.nodes.iter() {
+        cluster.network.cut(&cluster.nodes[at].id, &other.id);
+        cluster.network.cut(&other.id, &cluster.nodes[at].id);
+    }
+}
+
 async fn wait_for_successor(cluster: &Cluster, old: usize) {
     let leads = |at: usize| at != old && cluster.nodes[at].life().is_some_and(|life| life.raft.status().role == Role::Leader);
     let deadline = Instant::now() + Duration::from_secs(10);
@@ -92,10 +100,7 @@ fn one_election_is_enough_with_slow_disks() {
 fn a_leader_that_is_only_silent_keeps_the_time_that_the_timer_gives_it() {
     for seed in SEEDS.take(3) {
         with_leader(3, QUICK_SYNC, seed, async |cluster, leader| {
-            for other in cluster.nodes.iter() {
-                cluster.network.cut(&cluster.nodes[leader].id, &other.id);
-                cluster.network.cut(&other.id, &cluster.nodes[leader].id);
-            }
+            isolate(cluster, leader);
             let began = Instant::now();
             wait_for_successor(cluster, leader).await;
             assert!(began.elapsed() >= timer_min(), "seed {seed}: {:?}", began.elapsed());
@@ -109,10 +114,7 @@ fn a_leader_that_is_only_silent_keeps_the_time_that_the_timer_gives_it() {
 fn a_read_does_not_wait_for_a_silent_leader_that_has_a_successor() {
     for seed in SEEDS.take(3) {
         with_leader(3, QUICK_SYNC, seed, async |cluster, leader| {
-            for other in cluster.nodes.iter() {
-                cluster.network.cut(&cluster.nodes[leader].id, &other.id);
-                cluster.network.cut(&other.id, &cluster.nodes[leader].id);
-            }
+            isolate(cluster, leader);
             // Shortly before the earliest election.
             sleep(timer_min() - QUICK_SYNC).await;
             let follower = &cluster.nodes[(leader + 1) % 3].life().expect("it runs").raft;
