@@ -57,7 +57,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Ready is what is open and reaches the leader. Such a follower answers 200 too; standbyok would also pass a node without a leader.
+          # A node is ready when it is unsealed and reaches the leader. Do not add standbyok: it would pass a node that has no leader.
           readinessProbe:
             httpGet: { path: "/v1/sys/health", port: api, scheme: HTTPS }
             periodSeconds: 2
