@@ -4,14 +4,15 @@
 //! what was there then; versions are only added, so that reading piece by piece is as good as reading at once.
 //! Knows no file.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::ops::Bound;
-use std::sync::RwLock;
+use std::collections::VecDeque;
+use std::ops::{Bound, RangeBounds};
+use std::sync::{Arc, RwLock};
 
-use bytes::Bytes;
-use foldhash::{HashMap, HashMapExt as _};
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
 
-use super::{Cell, is_empty_range};
+use super::Cell;
+use super::crit_bit::CritBitTree;
 
 /// Cells taken from a memtable at once while scanning.
 const CHUNK_CELLS: usize = 256;
@@ -19,6 +20,10 @@ const CHUNK_CELLS: usize = 256;
 const VERSION_BYTES: usize = 128;
 
 const LOCK: &str = "no code panics while it holds a memtable";
+const SAME_KEYS: &str = "map and tree have the same keys";
+
+/// A key that a cursor shares with its memtable.
+pub(super) type MemtableKey = Arc<[u8]>;
 
 /// Changes of cells since some moment. `None` is a delete.
 #[derive(Default)]
@@ -26,10 +31,19 @@ pub(super) struct Memtable(RwLock<Changes>);
 
 #[derive(Default)]
 struct Changes {
-    keys: HashMap<Bytes, Versions>,
-    /// The same keys. Most operations need no order, and a search by hash reads one key, not a dozen that begin alike.
-    ordered: BTreeSet<Bytes>,
+    /// In the order in which they were first written.
+    keys: IndexMap<MemtableKey, Versions, RandomState>,
+    /// The order of the same keys by their bytes, for scans and the flush.
+    order: CritBitTree,
     bytes: usize,
+}
+
+impl Changes {
+    fn iter_from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = (&MemtableKey, &Versions)> {
+        let entries = self.keys.as_slice();
+        let entry = |number| entries.get_index(number).expect(SAME_KEYS);
+        self.order.iter_from(start, move |number| &entry(number).0[..]).map(entry)
+    }
 }
 
 struct Versions {
@@ -51,10 +65,11 @@ impl Versions {
 }
 
 impl Memtable {
-    /// An empty memtable with room for as many keys as this one has, so that no apply waits for its map to grow.
+    /// An empty memtable with room for a quarter more keys than this one has, so that no apply waits for its map to grow.
     pub(super) fn successor(&self) -> Memtable {
-        let keys = HashMap::with_capacity(self.0.read().expect(LOCK).keys.len());
-        Memtable(RwLock::new(Changes { keys, ..Changes::default() }))
+        let capacity = self.0.read().expect(LOCK).keys.len() * 5 / 4;
+        let keys = IndexMap::with_capacity_and_hasher(capacity, RandomState::default());
+        Memtable(RwLock::new(Changes { keys, order: CritBitTree::with_capacity(capacity), bytes: 0 }))
     }
 
     /// What this memtable says of a key at a moment: a cell, its absence, or nothing.
@@ -63,11 +78,11 @@ impl Memtable {
     }
 
     /// Adds a version. Moments never go back.
-    pub(super) fn put(&self, key: &Bytes, moment: u64, cell: Option<Cell>) {
-        let mut changes = self.0.write().expect(LOCK);
-        changes.bytes += VERSION_BYTES + key.len() + cell.as_ref().map_or(0, |cell| cell.value.len());
+    pub(super) fn put(&self, key: &[u8], moment: u64, cell: Option<Cell>) {
+        let Changes { keys, order, bytes } = &mut *self.0.write().expect(LOCK);
+        *bytes += VERSION_BYTES + key.len() + cell.as_ref().map_or(0, |cell| cell.value.len());
         let version = Version { moment, cell };
-        match changes.keys.get_mut(key) {
+        match keys.get_mut(key) {
             Some(versions) => {
                 let old = std::mem::replace(&mut versions.newest, version);
                 // Within one moment only the last counts.
@@ -75,11 +90,9 @@ impl Memtable {
                     versions.older.push(old);
                 }
             }
-            // A copy, because the key may be a small part of a large message.
             None => {
-                let key = Bytes::copy_from_slice(key);
-                changes.ordered.insert(key.clone());
-                changes.keys.insert(key, Versions { newest: version, older: Vec::new() });
+                order.push(key, |number| keys.get_index(number).expect(SAME_KEYS).0);
+                keys.insert(key.into(), Versions { newest: version, older: Vec::new() });
             }
         }
     }
@@ -90,14 +103,14 @@ impl Memtable {
     }
 
     /// Lends the newest version of each key, in order, until `visit` fails.
-    pub(super) fn newest<E>(&self, mut visit: impl FnMut(&Bytes, &Option<Cell>) -> Result<(), E>) -> Result<(), E> {
+    pub(super) fn newest<E>(&self, mut visit: impl FnMut(&[u8], &Option<Cell>) -> Result<(), E>) -> Result<(), E> {
         let changes = self.0.read().expect(LOCK);
-        changes.ordered.iter().try_for_each(|key| visit(key, &changes.keys[key].newest.cell))
+        changes.iter_from(Bound::Unbounded).try_for_each(|(key, versions)| visit(key, &versions.newest.cell))
     }
 
     /// Goes through what this memtable says of the keys between two bounds at a moment.
     pub(super) fn cursor<'a>(&'a self, start: Bound<&[u8]>, end: Bound<&'a [u8]>, moment: u64) -> Cursor<'a> {
-        Cursor { memtable: self, moment, from: Some(start.map(Bytes::copy_from_slice)), end, chunk: VecDeque::new() }
+        Cursor { memtable: self, moment, from: Some(start.map(MemtableKey::from)), end, chunk: VecDeque::new() }
     }
 }
 
@@ -106,25 +119,21 @@ pub(super) struct Cursor<'a> {
     memtable: &'a Memtable,
     moment: u64,
     /// Where to go on when the chunk is used up; `None` at the end.
-    from: Option<Bound<Bytes>>,
+    from: Option<Bound<MemtableKey>>,
     end: Bound<&'a [u8]>,
-    chunk: VecDeque<(Bytes, Option<Cell>)>,
+    chunk: VecDeque<(MemtableKey, Option<Cell>)>,
 }
 
 impl Cursor<'_> {
     /// The next key, without moving on.
-    pub(super) fn peek(&mut self) -> Option<&(Bytes, Option<Cell>)> {
+    pub(super) fn peek(&mut self) -> Option<&(MemtableKey, Option<Cell>)> {
         while self.chunk.is_empty() {
             let from = self.from.take()?;
-            let from_key = from.as_ref().map(|key| &key[..]);
-            if is_empty_range(from_key, self.end) {
-                return None;
-            }
             let changes = self.memtable.0.read().expect(LOCK);
-            let mut seen = 0;
-            for key in changes.ordered.range::<[u8], _>((from_key, self.end)).take(CHUNK_CELLS) {
-                seen += 1;
-                if let Some(cell) = changes.keys[key].at(self.moment) {
+            let following = changes.iter_from(from.as_ref().map(|key| &key[..]));
+            let within = following.take_while(|(key, _)| RangeBounds::<[u8]>::contains(&(Bound::Unbounded, self.end), &key[..]));
+            for (seen, (key, versions)) in (1..=CHUNK_CELLS).zip(within) {
+                if let Some(cell) = versions.at(self.moment) {
                     self.chunk.push_back((key.clone(), cell.clone()));
                 }
                 if seen == CHUNK_CELLS {
@@ -136,7 +145,7 @@ impl Cursor<'_> {
     }
 
     /// Moves on.
-    pub(super) fn next(&mut self) -> Option<(Bytes, Option<Cell>)> {
+    pub(super) fn next(&mut self) -> Option<(MemtableKey, Option<Cell>)> {
         self.peek()?;
         self.chunk.pop_front()
     }
@@ -144,6 +153,7 @@ impl Cursor<'_> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use types::Revision;
 
     use super::*;
@@ -171,7 +181,7 @@ mod tests {
     #[test]
     fn a_cursor_passes_chunks_and_keys_that_came_later() {
         let memtable = Memtable::default();
-        let key = |number: u32| Bytes::from(format!("{number:05}"));
+        let key = |number: u32| MemtableKey::from(format!("{number:05}").as_bytes());
         for number in 0..1000 {
             memtable.put(&key(number), u64::from(number % 3), cell("v"));
         }

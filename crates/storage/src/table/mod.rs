@@ -22,6 +22,7 @@ use crate::scrub::{IoThrottle, Stopped};
 use crate::snapshot::{SnapshotError, SnapshotReader};
 
 pub mod conformance;
+mod crit_bit;
 mod lsm;
 mod memory;
 mod memtable;

@@ -1,7 +1,7 @@
 //! [`BlockIndex`]: finds the one block of a run that can hold a key. Kept in memory, at about 1.5 % of the run's size.
 //!
 //! Always: it has an entry for each block, with a key above all keys of earlier blocks and not above the block's first. A last entry has a key above
-//! all keys of the run, and the offset where the blocks end. Offsets rise.
+//! all keys of the run, and the offset where the blocks end. Keys and offsets rise.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -9,9 +9,11 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::entry::{Entry, Search};
+use super::writer::BLOCK_BYTES_MAX;
 use crate::codec::common_prefix_bytes;
+use crate::table::crit_bit::CritBitTree;
 
-/// Entries from one whole key to the next. A search bisects the whole keys, and walks from there.
+/// Entries from one whole key to the next. A search finds the last whole key that is not above the wanted one, and walks from there.
 const RESTART_INTERVAL: usize = 8;
 
 /// Builds an index, block by block.
@@ -56,6 +58,8 @@ pub(super) struct BlockIndex {
     bytes: Bytes,
     /// Where in `bytes` the entries with a whole key begin.
     restarts: Vec<usize>,
+    /// A search tree over their keys.
+    order: CritBitTree,
 }
 
 impl BlockIndex {
@@ -73,12 +77,24 @@ impl BlockIndex {
             }
             (count, last_offset) = (count + 1, Some(entry.number));
         }
+        if count < 2 || last_offset != Some(blocks.end) {
+            return None;
+        }
         restarts.shrink_to_fit();
-        (count >= 2 && last_offset == Some(blocks.end)).then_some(BlockIndex { bytes, restarts })
+        let key_of = |number: usize| whole_key(&bytes[restarts[number]..]);
+        let mut order = CritBitTree::with_capacity(restarts.len());
+        for number in 0..restarts.len() {
+            let key = key_of(number);
+            if key.len() > BLOCK_BYTES_MAX || (number > 0 && key <= key_of(number - 1)) {
+                return None;
+            }
+            order.push(key, key_of);
+        }
+        Some(BlockIndex { bytes, restarts, order })
     }
 
     pub(super) fn locate(&self, key: &[u8]) -> Location {
-        let after = self.restarts.partition_point(|start| self.entries(*start).next().is_some_and(|entry| entry.suffix <= key));
+        let after = self.order.first_above(key, |number| whole_key(&self.bytes[self.restarts[number]..])).unwrap_or(self.restarts.len());
         let mut entries = self.entries(self.restarts[after.saturating_sub(1)]);
         let (mut search, mut block_start) = (Search::new(key), None);
         while let Some(entry) = entries.next() {
@@ -96,5 +112,44 @@ impl BlockIndex {
     fn entries(&self, start: usize) -> impl Iterator<Item = Entry<'_>> {
         let mut rest = &self.bytes[start..];
         std::iter::from_fn(move || Entry::decode(&mut rest))
+    }
+}
+
+/// The key of the restart that `bytes` begin with.
+fn whole_key(mut bytes: &[u8]) -> &[u8] {
+    Entry::decode(&mut bytes).expect("every entry was decoded before").suffix
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An index whose block `n` is at offset `n`, and has the key `keys[n]`. The last key ends it.
+    fn decode(keys: &[Vec<u8>]) -> Option<BlockIndex> {
+        let mut builder = IndexBuilder::default();
+        (0..).zip(keys).for_each(|(offset, key)| builder.add(None, key, offset));
+        BlockIndex::decode(builder.bytes.into(), 0..keys.len() as u64 - 1)
+    }
+
+    #[test]
+    fn each_key_is_located_in_its_block() {
+        for count in [2, 8, 9, 17, 100] {
+            let index = decode(&(0..count).map(|block| vec![7, 2 * block + 1]).collect::<Vec<_>>()).unwrap();
+            assert!(matches!(index.locate(&[7]), Location::Before(Range { start: 0, end: 1 })));
+            for byte in 1..2 * count - 1 {
+                let start = u64::from(byte - 1) / 2;
+                assert!(matches!(index.locate(&[7, byte]), Location::Within(block) if block == (start..start + 1)), "{byte} of {count}");
+            }
+            assert!(matches!(index.locate(&[7, 2 * count - 1]), Location::After));
+            assert!(matches!(index.locate(&[8]), Location::After));
+        }
+    }
+
+    #[test]
+    fn an_index_whose_whole_keys_do_not_rise_or_fit_no_block_is_malformed() {
+        for last in [vec![0], vec![1], vec![9; BLOCK_BYTES_MAX + 1]] {
+            let keys: Vec<_> = (1..=8).map(|byte| vec![byte]).chain([last]).collect();
+            assert!(decode(&keys).is_none());
+        }
     }
 }

@@ -8,13 +8,12 @@ use std::collections::binary_heap::PeekMut;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use types::Revision;
 
 use super::FileError;
 use super::run::{Run, RunCursor};
 use crate::table::Cell;
-use crate::table::memtable::Cursor as MemtableCursor;
+use crate::table::memtable::{Cursor as MemtableCursor, MemtableKey};
 
 /// Visits the keys between two bounds until `visit` breaks, and returns what it broke with. A deleted key comes with `None`.
 ///
@@ -56,7 +55,7 @@ pub(super) fn merge<'a, B>(
 
 /// A memtable or a run, at one of its keys.
 enum Source<'a> {
-    Memtable { change: (Bytes, Option<Cell>), rest: MemtableCursor<'a> },
+    Memtable { change: (MemtableKey, Option<Cell>), rest: MemtableCursor<'a> },
     Run(RunCursor<'a>),
 }
 
