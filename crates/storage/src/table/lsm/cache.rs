@@ -5,6 +5,9 @@
 
 use std::sync::{Mutex, MutexGuard};
 
+use bytes::Bytes;
+use types::Revision;
+
 use super::LOCK;
 use super::filter::KeyHash;
 use crate::table::Cell;
@@ -17,11 +20,22 @@ const CELL_BYTES_MAX: usize = 2048;
 /// Shared by all views of a table.
 pub(super) struct CellCache(Box<[Mutex<Slot>]>);
 
+/// Keeps its buffer for the next cell: most cells are replaced before they are read again.
 #[derive(Default)]
 struct Slot {
+    /// `None`: the slot is empty.
+    head: Option<Head>,
+    /// The key, and then the value.
+    bytes: Vec<u8>,
+}
+
+/// Rules out nearly all other keys without a look at a slot's bytes.
+#[derive(Clone, Copy)]
+struct Head {
     run: u64,
-    key: Vec<u8>,
-    cell: Option<Cell>,
+    hash: KeyHash,
+    key_bytes: usize,
+    revision: Revision,
 }
 
 impl Default for CellCache {
@@ -38,14 +52,36 @@ impl CellCache {
     /// The cell of `key` in the run with this number, if it is kept.
     pub(super) fn find(&self, run: u64, key: &[u8], hash: KeyHash) -> Option<Cell> {
         let slot = self.slot(hash);
-        slot.cell.as_ref().filter(|_| slot.run == run && slot.key == key).cloned()
+        let head = slot.head.filter(|head| head.run == run && head.hash == hash)?;
+        let (kept, value) = slot.bytes.split_at(head.key_bytes);
+        (kept == key).then(|| Cell { revision: head.revision, value: Bytes::copy_from_slice(value) })
     }
 
     pub(super) fn keep(&self, run: u64, key: &[u8], hash: KeyHash, cell: &Cell) {
-        if key.len() + cell.value.len() <= CELL_BYTES_MAX {
+        let bytes = key.len() + cell.value.len();
+        if bytes <= CELL_BYTES_MAX {
             let mut slot = self.slot(hash);
-            key.clone_into(&mut slot.key);
-            (slot.run, slot.cell) = (run, Some(cell.clone()));
+            slot.head = Some(Head { run, hash, key_bytes: key.len(), revision: cell.revision });
+            slot.bytes.clear();
+            slot.bytes.reserve_exact(bytes);
+            slot.bytes.extend_from_slice(key);
+            slot.bytes.extend_from_slice(&cell.value);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cell_is_found_only_by_its_run_and_its_whole_key() {
+        let (cache, hash) = (CellCache::default(), KeyHash(7));
+        let cell = Cell { revision: Revision(3), value: Bytes::from_static(b"cd") };
+        cache.keep(1, b"ab", hash, &cell);
+        assert_eq!(cache.find(1, b"ab", hash), Some(cell));
+        for (run, key) in [(2, "ab"), (1, "a"), (1, "abc"), (1, "ax")] {
+            assert_eq!(cache.find(run, key.as_bytes(), hash), None, "{key} in run {run}");
         }
     }
 }

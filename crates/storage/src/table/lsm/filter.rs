@@ -12,7 +12,7 @@ const BITS_PER_KEY: usize = 12;
 const SALT: [u32; 8] = [0x47b6_137b, 0x4497_4d91, 0x8824_ad5b, 0xa2b7_289d, 0x7054_95c7, 0x2df1_424b, 0x9efc_4947, 0x5c6b_fb31];
 
 /// The hash of a key, computed once for the filters of all runs. Keys are ciphertext, so nobody can choose keys that collide.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct KeyHash(pub(super) u32);
 
 impl KeyHash {

@@ -18,6 +18,7 @@ use super::entry::{Entry, Search};
 use super::filter::{Filter, KeyHash};
 use super::index::{BlockIndex, Location};
 use super::manifest::RunInfo;
+use super::writer::{BLOCK_BYTES, BLOCK_BYTES_MAX};
 use super::{FileError, OpenError};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::scrub::IoThrottle;
@@ -27,6 +28,8 @@ use crate::table::{Cell, ScrubError};
 pub(super) const FIELD_BYTES: usize = 4;
 /// The most that a scan reads ahead, in bytes. It begins with one block, and doubles with each read.
 const READ_AHEAD_BYTES_MAX: usize = 128 << 10;
+/// A lookup reads a block of up to this size to the stack, which is in the processor's cache. Only a large value or key makes a larger one.
+const STACK_BLOCK_BYTES: usize = BLOCK_BYTES + 512;
 
 const SUFFIX: &str = ".run";
 
@@ -84,9 +87,14 @@ impl Run {
     /// What this run says of a key: a cell, that it was deleted, or nothing. Reads one block.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Cell>>, FileError> {
         let Location::Within(block) = self.index.locate(key) else { return Ok(None) };
-        let mut bytes = vec![0; (block.end - block.start) as usize];
-        read_exact(&*self.file, &self.path, &mut bytes, block.start)?;
-        let mut entries = self.check_block(&bytes, block.start)?;
+        let length = (block.end - block.start) as usize;
+        let (mut on_stack, mut on_heap) = ([0; STACK_BLOCK_BYTES], Vec::new());
+        let bytes = on_stack.get_mut(..length).unwrap_or_else(|| {
+            on_heap = vec![0; length];
+            &mut on_heap
+        });
+        read_exact(&*self.file, &self.path, bytes, block.start)?;
+        let mut entries = self.check_block(bytes, block.start)?;
         let mut search = Search::new(key);
         while !entries.is_empty() {
             let entry = Entry::decode(&mut entries).ok_or_else(|| self.corrupt_block(block.start))?;
@@ -205,7 +213,7 @@ impl<'a> Blocks<'a> {
         let length = u32::from_le_bytes(*self.buffer[start..].first_chunk().expect("the buffer was filled")) as usize;
         let block_bytes = length + 2 * FIELD_BYTES;
         // The length is not verified yet, and must not decide on an allocation of any size.
-        if block_bytes > super::writer::BLOCK_BYTES_MAX {
+        if block_bytes > BLOCK_BYTES_MAX {
             return Err(self.run.corrupt_block(self.offset));
         }
         let start = self.fill(block_bytes)?;

@@ -19,7 +19,7 @@ use crate::codec::length_field;
 use crate::disk::{Disk, DiskFile, OpenMode, UNSYNCED_BYTES_MAX};
 
 /// A block ends before the value that would make it larger than this, in bytes. A lookup reads and verifies one block.
-const BLOCK_BYTES: usize = 2 << 10;
+pub(super) const BLOCK_BYTES: usize = 2 << 10;
 /// No block is larger, in bytes.
 pub(super) const BLOCK_BYTES_MAX: usize = 2 * BLOCK_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 /// Bytes of blocks that are written at once.
