@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use crypto::SecretBytes;
 use raft::watch;
 use storage::{Batch, Write};
@@ -19,8 +20,8 @@ use crate::view::{View, ViewError, open_name, unopened};
 
 /// Bytes of names and values that are remembered, about.
 const BYTES_MAX: usize = 8 << 20;
-/// What a write takes beside its name and value, about.
-const WRITE_BYTES: usize = 96;
+/// What a change takes beside its encoded writes, about.
+const CHANGE_BYTES: usize = 72;
 /// The maximum number of changes that one read returns.
 const CHANGES_MAX: usize = 500;
 
@@ -49,10 +50,17 @@ impl ChangedRecord {
     }
 }
 
+#[derive(Clone)]
 struct SealedChange {
     revision: Revision,
-    writes: Arc<[Write]>,
-    bytes: usize,
+    /// An encoded [`Batch`]. It is a copy, because the applied writes are parts of a much larger message.
+    writes: Bytes,
+}
+
+impl SealedChange {
+    fn bytes(&self) -> usize {
+        CHANGE_BYTES + self.writes.len()
+    }
 }
 
 #[derive(Default)]
@@ -87,22 +95,21 @@ impl ChangeLog {
     /// A batch is being applied.
     pub(crate) fn applied(&self, index: Index, batch: &Batch) {
         let records = batch.writes.iter().filter(|write| write.key.first() == Some(&AREA_SEALED));
-        let writes: Arc<[Write]> = records.cloned().collect();
+        let records = Batch { expectations: Vec::new(), writes: records.cloned().collect() };
         let revision = Revision::at(index);
+        // Encoded before the lock is taken: subscribers must not wait for a large copy.
+        let writes = (!records.writes.is_empty()).then(|| records.encode().expect("a part of an applied batch keeps all limits"));
         {
             let mut recent = self.recent();
             recent.complete_after.get_or_insert(Revision(index.0));
-            if writes.is_empty() {
-                return;
-            }
-            let size = |write: &Write| WRITE_BYTES + write.key.len() + write.value.as_ref().map_or(0, |value| value.len());
-            let bytes = writes.iter().map(size).sum();
-            recent.bytes += bytes;
-            recent.changes.push_back(SealedChange { revision, writes, bytes });
+            let Some(writes) = writes else { return };
+            let change = SealedChange { revision, writes };
+            recent.bytes += change.bytes();
+            recent.changes.push_back(change);
             while recent.bytes > BYTES_MAX
                 && let Some(forgotten) = recent.changes.pop_front()
             {
-                recent.bytes -= forgotten.bytes;
+                recent.bytes -= forgotten.bytes();
                 recent.complete_after = Some(forgotten.revision);
             }
         }
@@ -123,21 +130,22 @@ impl ChangeLog {
     /// The first changes after `after` that `view` has, the oldest first. `None`: some of them were forgotten.
     pub(crate) fn after(&self, view: &View, after: Revision) -> Result<Option<Vec<Change>>, ViewError> {
         let here = view.revision()?;
-        let sealed: Vec<(Revision, Arc<[Write]>)> = {
+        let sealed: Vec<SealedChange> = {
             let recent = self.recent();
             if after < recent.complete_after.unwrap_or(here) {
                 return Ok(None);
             }
             let from = recent.changes.partition_point(|change| change.revision <= after);
             let known = recent.changes.range(from..).take_while(|change| change.revision <= here);
-            known.take(CHANGES_MAX).map(|change| (change.revision, Arc::clone(&change.writes))).collect()
+            known.take(CHANGES_MAX).cloned().collect()
         };
-        let open = |write: &Write| {
+        let open = |write: Write| {
             let name = view.keys().with(|keyring| open_name(keyring, &write.key, 1)).ok_or(ViewError::Sealed)??;
-            Ok(ChangedRecord { name, write: write.clone(), keys: Arc::clone(view.keys()) })
+            Ok(ChangedRecord { name, write, keys: Arc::clone(view.keys()) })
         };
-        let changes = sealed.into_iter().map(|(revision, writes)| {
-            let records = writes.iter().map(open).collect::<Result<_, ViewError>>()?;
+        let changes = sealed.into_iter().map(|SealedChange { revision, writes }| {
+            let writes = Batch::decode(&writes).expect("it was encoded here").writes;
+            let records = writes.into_iter().map(open).collect::<Result<_, ViewError>>()?;
             Ok(Change { revision, records })
         });
         match changes.collect() {

@@ -5,7 +5,7 @@
 //! folder's records, and a record cannot be moved. What shows: the count and length of segments, and which siblings share
 //! a parent (docs/threat-model.md).
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use crypto::siv::{BoundCipher, BoundData};
 use crypto::{NameCipher, OpenError, SecretBytes};
 pub(crate) use storage::folder::after_prefix;
@@ -19,12 +19,10 @@ pub const AREA_SEALED: u8 = 1;
 /// Bytes by which a sealed segment is longer than its text.
 const SEGMENT_OVERHEAD: usize = 2 + crypto::siv::OVERHEAD_BYTES;
 
-/// A key in the clear area.
-pub(crate) fn clear(text: &'static str) -> Bytes {
-    let mut key = BytesMut::with_capacity(1 + text.len());
-    key.put_u8(AREA_CLEAR);
-    key.put_slice(text.as_bytes());
-    key.freeze()
+/// A key in the clear area, written with its first byte. Allocates nothing: every applied write is compared with these keys.
+pub(crate) const fn clear(key: &'static [u8]) -> Bytes {
+    assert!(key[0] == AREA_CLEAR, "a key in clear begins with its area");
+    Bytes::from_static(key)
 }
 
 /// The storage key of `name`.

@@ -14,20 +14,20 @@ use crate::key;
 use crate::seals::Seals;
 
 pub(crate) fn seals_key() -> Bytes {
-    key::clear("seals")
+    key::clear(b"\0seals")
 }
 
 pub(crate) fn keyring_key() -> Bytes {
-    key::clear("keyring")
+    key::clear(b"\0keyring")
 }
 
 pub(crate) fn epoch_key() -> Bytes {
-    key::clear("epoch")
+    key::clear(b"\0epoch")
 }
 
 /// What the last restore did.
 pub(crate) fn restored_key() -> Bytes {
-    key::clear("restored")
+    key::clear(b"\0restored")
 }
 
 /// Why the records in clear cannot be used.
