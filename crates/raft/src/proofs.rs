@@ -6,7 +6,7 @@
 //! it is refused where the log has gone [`WINDOW`] entries further, and the ids of that many entries are remembered.
 //! Knows neither keys nor what they are made of: that is [`ProposalKeys`].
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -138,14 +138,16 @@ impl Records {
 }
 
 /// The proposals in the newest entries of the log.
+///
+/// Each node's ids rise. So a sorted map changes in few places, which stay in the processor's cache; a hash map would not.
 #[derive(Default)]
 struct Recent {
-    entries: HashMap<u128, Index>,
+    entries: BTreeMap<u128, Index>,
     order: VecDeque<(Index, u128)>,
     /// Being appended by this leader.
-    under_way: HashSet<u128>,
+    under_way: BTreeSet<u128>,
     /// Taken by this follower, and not appended yet. Apart from the others: made-up ones must not push those out.
-    taken: HashMap<u128, Index>,
+    taken: BTreeMap<u128, Index>,
     taken_order: VecDeque<u128>,
     /// The ids of all entries after this one are remembered.
     covered_from: Index,
