@@ -279,7 +279,8 @@ impl Dispatcher {
         } else if let Some(server) = self.grpc.find(path) {
             server.answer(app, id, caller.remote, std::mem::take(request)).await
         } else {
-            crate::http::handle(app, id, &caller, request).await
+            // Pinned in place: a plain `await` copies this large future twice.
+            std::pin::pin!(crate::http::handle(app, id, &caller, request)).await
         };
         observed.answered(if is_head { response.map(|_| Body::empty()) } else { response })
     }

@@ -114,23 +114,21 @@ impl Path {
     /// Slashes in front are dropped, repeated ones are one, and one or more behind make it a folder.
     pub fn parse(text: &str) -> Result<Path, PathError> {
         check_characters(text)?;
-        let mut canonical = String::with_capacity(text.len());
-        let mut count = 0;
-        let mut at = 0;
+        let (mut count, mut at) = (0, 0);
+        let mut is_canonical = true;
         for segment in text.split('/') {
-            if !segment.is_empty() {
+            if segment.is_empty() {
+                is_canonical &= at == text.len();
+            } else {
                 check_segment(segment, at)?;
                 count += 1;
-                if !canonical.is_empty() {
-                    canonical.push('/');
-                }
-                canonical.push_str(segment);
             }
             at += segment.len() + 1;
         }
-        if text.ends_with('/') && !canonical.is_empty() {
-            canonical.push('/');
+        if is_canonical {
+            return Path::within_limits(text, count);
         }
+        let canonical: String = text.split_inclusive('/').filter(|segment| *segment != "/").collect();
         Path::within_limits(&canonical, count)
     }
 
