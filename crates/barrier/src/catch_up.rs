@@ -108,7 +108,8 @@ impl Barrier {
         let answer = ask(peer::KeyringKeyRequest { proof: Bytes::copy_from_slice(&proof), key_version, asks_for_challenge: false }).await?;
         // Only below feature level 3 does the answer itself hold the key.
         if !answer.keyring_key.is_empty() {
-            let handed = peer::HandOverRequest { keyring_key: answer.keyring_key, seal_epoch: answer.seal_epoch, only_if_open: true };
+            let handed =
+                peer::HandOverRequest { keyring_key: answer.keyring_key, seal_epoch: answer.seal_epoch, only_if_open: true, age_ms: 0 };
             match self.take_keys(&handed) {
                 Ok(()) => tracing::info!(from = %peer.id, "took the keys of the newest keyring"),
                 Err(error) => tracing::debug!(from = %peer.id, %error, "take the keys of the newest keyring"),

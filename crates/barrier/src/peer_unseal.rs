@@ -22,7 +22,7 @@ use crate::name::Name;
 use crate::peers::PeerCallError;
 use crate::plan::Plan;
 use crate::rotation::commit_error;
-use crate::unseal::KeyRefusal;
+use crate::unseal::{KeyRefusal, milliseconds_since};
 use crate::view::{View, ViewError};
 
 /// The shortest [`PeerUnseal::within`]: nodes write down that they are open four times as often.
@@ -240,10 +240,15 @@ impl Barrier {
             if !self.is_sealed() {
                 return Asked::Opened;
             }
+            let asked = tokio::time::Instant::now();
             match self.inner.members.peers.keyring_key(Arc::clone(&peer), peer::KeyringKeyRequest::default()).await {
                 Ok(given) => {
-                    let handed =
-                        peer::HandOverRequest { keyring_key: given.keyring_key, seal_epoch: given.seal_epoch, only_if_open: false };
+                    let handed = peer::HandOverRequest {
+                        keyring_key: given.keyring_key,
+                        seal_epoch: given.seal_epoch,
+                        only_if_open: false,
+                        age_ms: milliseconds_since(asked),
+                    };
                     match self.take_keys(&handed) {
                         Ok(()) => {
                             tracing::info!(from = %peer.id, "opened by a peer (rejoin)");

@@ -49,7 +49,8 @@ pub trait CeremonyPeers: Send + Sync + 'static {
         request: peer::KeyringKeyRequest,
     ) -> BoxFuture<'static, Result<peer::KeyringKeyResponse, PeerCallError>>;
     /// Hands the keys to a sealed member.
-    fn hand_over(&self, to: Arc<Peer>, request: peer::HandOverRequest) -> BoxFuture<'static, Result<(), PeerCallError>>;
+    fn hand_over(&self, to: Arc<Peer>, request: peer::HandOverRequest)
+    -> BoxFuture<'static, Result<peer::HandOverResponse, PeerCallError>>;
     /// Asks an open member for a certificate.
     fn renew(&self, to: Arc<Peer>, request: peer::RenewRequest) -> BoxFuture<'static, Result<peer::RenewResponse, PeerCallError>>;
     /// What a node tells of itself.
@@ -145,9 +146,12 @@ impl CeremonyPeers for GrpcCeremonyPeers {
         self.call(&to, KEYS_TIMEOUT, true, |mut client| async move { client.keyring_key(request).await })
     }
 
-    fn hand_over(&self, to: Arc<Peer>, request: peer::HandOverRequest) -> BoxFuture<'static, Result<(), PeerCallError>> {
-        let call = self.call(&to, CALL_TIMEOUT, true, |mut client| async move { client.hand_over(request).await });
-        async move { call.await.map(drop) }.boxed()
+    fn hand_over(
+        &self,
+        to: Arc<Peer>,
+        request: peer::HandOverRequest,
+    ) -> BoxFuture<'static, Result<peer::HandOverResponse, PeerCallError>> {
+        self.call(&to, CALL_TIMEOUT, true, |mut client| async move { client.hand_over(request).await })
     }
 
     fn renew(&self, to: Arc<Peer>, request: peer::RenewRequest) -> BoxFuture<'static, Result<peer::RenewResponse, PeerCallError>> {
@@ -198,7 +202,7 @@ impl Ceremony for CeremonyService {
     async fn hand_over(&self, request: Request<peer::HandOverRequest>) -> Result<Response<peer::HandOverResponse>, Status> {
         let caller = self.admission.admit(&request)?;
         let accepted = self.barrier.peer_hand_over(&caller, request.get_ref());
-        accepted.map(|()| Response::new(peer::HandOverResponse {})).map_err(|error| Status::failed_precondition(error.to_string()))
+        accepted.map(Response::new).map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
     async fn keyring_key(&self, request: Request<peer::KeyringKeyRequest>) -> Result<Response<peer::KeyringKeyResponse>, Status> {

@@ -3,13 +3,14 @@
 //! One write to the log (the seal epoch) seals all nodes: each wipes its keys when it applies it. Nodes that can be reached are asked besides, so that
 //! a cluster without a quorum can be sealed. A sealed leader hands leadership to an open member.
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use proto::peer;
 use raft::{Heirs, Peer, ProposeError, Role};
 use storage::{Batch, Expectation, Write};
+use tokio::time::Instant;
 use types::NodeId;
 
 use crate::barrier::Barrier;
@@ -69,7 +70,7 @@ impl Barrier {
         });
         let nodes = sealing.await.unwrap_or_default();
         // Keys that a ceremony handed over before the entry was applied are gone as well.
-        if self.keys().seal() {
+        if self.wipe_keys() {
             self.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).actor(by));
         }
         tracing::info!(all = nodes.iter().all(|node| node.state == SealedState::Confirmed), "sealed");
@@ -96,8 +97,23 @@ impl Barrier {
         }
     }
 
+    /// Whether an operator has sealed this node within the last `duration`. A restart forgets that.
+    pub(crate) fn was_sealed_on_purpose_within(&self, duration: Duration) -> bool {
+        self.sealed_on_purpose_at().is_some_and(|at| at.elapsed() < duration)
+    }
+
+    fn sealed_on_purpose_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.inner.sealed_on_purpose_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Wipes the keys on an operator's request. Returns whether there were any.
+    fn wipe_keys(&self) -> bool {
+        *self.sealed_on_purpose_at() = Some(Instant::now());
+        self.keys().seal()
+    }
+
     fn wipe(&self) {
-        self.keys().seal();
+        self.wipe_keys();
         self.feed(Event::Sealed);
     }
 
@@ -124,9 +140,9 @@ impl Barrier {
     }
 
     async fn seal_others(&self, order: Result<Bytes, String>, orders: Vec<(Arc<Peer>, peer::SealRequest)>) -> Vec<SealedNode> {
-        let deadline = tokio::time::Instant::now() + SEAL_MAX;
+        let deadline = Instant::now() + SEAL_MAX;
         let asks = orders.into_iter().map(|(peer, request)| async move {
-            while tokio::time::Instant::now() < deadline {
+            while Instant::now() < deadline {
                 let status = self.inner.members.peers.seal(Arc::clone(&peer), request.clone()).await;
                 if matches!(&status, Ok(status) if status.sealed) {
                     return (peer.id.clone(), true);
@@ -184,7 +200,7 @@ impl Barrier {
             return Ok(self.peer_status());
         }
         // The log entry may arrive at the same time. Only the one that wipes the keys writes to the journal.
-        if self.keys().seal() {
+        if self.wipe_keys() {
             self.feed(Event::Sealed);
             self.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).caller(caller));
         } else if !self.ceremony().progress(Purpose::Unseal).numbers.is_empty() {

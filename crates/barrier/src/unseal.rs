@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crypto::{KeyringKey, RootKey, Share};
 use proto::peer;
 use raft::Peer;
+use tokio::time::Instant;
 use types::NodeId;
 
 use crate::barrier::{Barrier, SealStatus};
@@ -171,22 +172,25 @@ impl Barrier {
         Ok(())
     }
 
-    /// Hands the keys to a member, again and again until it has taken them, the time is over, or the cluster is sealed.
+    /// Hands the keys to a member, again and again until it has taken or declined them, the time is over, or the cluster is sealed.
     ///
     /// `only_if_open`: the member has asked for the key of a rekey. Retries end early, since the member asks again.
     pub(crate) async fn hand_over(&self, peer: Arc<Peer>, epoch: u64, only_if_open: bool) {
         if self.is_left_out(&peer) {
             return tracing::warn!(member = %peer.id, "a holder of a share has left it out: it gets no keys (remove it: conclave operator members remove)");
         }
+        let began = Instant::now();
         let attempts = async {
             // EXPOSE: the key of the keyring goes to a member of the cluster, under mutual TLS that ends there.
             let request = || {
                 let key = self.keys().with_all(|held| (held.epoch <= epoch).then(|| Bytes::copy_from_slice(held.keyring_key.expose())));
-                key.flatten().map(|keyring_key| peer::HandOverRequest { keyring_key, seal_epoch: epoch, only_if_open })
+                let age_ms = milliseconds_since(began);
+                key.flatten().map(|keyring_key| peer::HandOverRequest { keyring_key, seal_epoch: epoch, only_if_open, age_ms })
             };
             while let Some(request) = request() {
                 match self.inner.members.peers.hand_over(Arc::clone(&peer), request).await {
-                    Ok(()) => return tracing::info!(peer = %peer.id, "handed the keys over"),
+                    Ok(answer) if answer.declined => return tracing::info!(peer = %peer.id, "it was sealed since, and declines the keys"),
+                    Ok(_) => return tracing::info!(peer = %peer.id, "handed the keys over"),
                     Err(error) => tracing::debug!(peer = %peer.id, %error, "hand the keys over"),
                 }
                 tokio::time::sleep(HAND_OVER_PAUSE).await;
@@ -202,7 +206,15 @@ impl Barrier {
     }
 
     /// Takes the keys that the coordinator sends after a ceremony, or any member after a rekey, if they are this cluster's and nobody has sealed it since.
-    pub fn peer_hand_over(&self, caller: &NodeId, request: &peer::HandOverRequest) -> Result<(), HandOverError> {
+    pub fn peer_hand_over(&self, caller: &NodeId, request: &peer::HandOverRequest) -> Result<peer::HandOverResponse, HandOverError> {
+        match self.accept_hand_over(caller, request) {
+            Ok(()) => Ok(peer::HandOverResponse { declined: false }),
+            Err(HandOverError::Stale) => Ok(peer::HandOverResponse { declined: true }),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn accept_hand_over(&self, caller: &NodeId, request: &peer::HandOverRequest) -> Result<(), HandOverError> {
         let is_behind = self.keys().is_behind();
         if request.only_if_open || (is_behind && !self.is_sealed()) {
             self.take_keys(&peer::HandOverRequest { only_if_open: true, ..request.clone() })?;
@@ -238,7 +250,16 @@ impl Barrier {
         records.seals.check(&keyring_key).map_err(|_| HandOverError::Wrong)?;
         let cluster = records.seals.cluster_id;
         let keyring = Keyring::open(&keyring_key, cluster, &records.keyring).map_err(|_| HandOverError::Wrong)?;
+        // A seal of one node, or without a quorum, starts no epoch. Keys that were granted before it must not undo it either.
+        if !request.only_if_open && self.was_sealed_on_purpose_within(Duration::from_millis(request.age_ms)) {
+            return Err(HandOverError::Stale);
+        }
         let take = if request.only_if_open { Keys::replace } else { Keys::open };
         if take(self.keys(), keyring, keyring_key, cluster, request.seal_epoch) { Ok(()) } else { Err(HandOverError::Stale) }
     }
+}
+
+/// The age of a hand-over that began at `began`.
+pub(crate) fn milliseconds_since(began: Instant) -> u64 {
+    u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX)
 }

@@ -176,7 +176,7 @@ impl Barrier {
             while tokio::time::Instant::now() < deadline && barrier.is_sealed() {
                 // EXPOSE: the key stays in this process.
                 let keyring_key = Bytes::copy_from_slice(keys.keyring_key.expose());
-                match barrier.take_keys(&peer::HandOverRequest { keyring_key, seal_epoch, only_if_open: false }) {
+                match barrier.take_keys(&peer::HandOverRequest { keyring_key, seal_epoch, only_if_open: false, age_ms: 0 }) {
                     Ok(()) => {
                         tracing::info!("unsealed by the shares with which this node has joined");
                         return barrier.journal(Entry::new(Act::Opened { by: OpenedBy::Shares }));

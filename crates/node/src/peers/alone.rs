@@ -100,7 +100,11 @@ impl CeremonyPeers for Alone {
         nobody_for_ceremony()
     }
 
-    fn hand_over(&self, _to: Arc<Peer>, _request: peer::HandOverRequest) -> BoxFuture<'static, Result<(), PeerCallError>> {
+    fn hand_over(
+        &self,
+        _to: Arc<Peer>,
+        _request: peer::HandOverRequest,
+    ) -> BoxFuture<'static, Result<peer::HandOverResponse, PeerCallError>> {
         nobody_for_ceremony()
     }
 

@@ -309,12 +309,13 @@ impl CeremonyPeers for SimPeers {
         async move { called.await.map_err(as_over_grpc) }.boxed()
     }
 
-    fn hand_over(&self, to: Arc<Peer>, request: peer::HandOverRequest) -> BoxFuture<'static, Result<(), PeerCallError>> {
+    fn hand_over(
+        &self,
+        to: Arc<Peer>,
+        request: peer::HandOverRequest,
+    ) -> BoxFuture<'static, Result<peer::HandOverResponse, PeerCallError>> {
         let caller = self.from.clone();
-        let handed = self.ceremony(&to, "hand_over", request, move |endpoint, request| {
-            endpoint.barrier.peer_hand_over(&caller, &request).map(|()| peer::HandOverResponse {})
-        });
-        async move { handed.await.map(drop) }.boxed()
+        self.ceremony(&to, "hand_over", request, move |endpoint, request| endpoint.barrier.peer_hand_over(&caller, &request))
     }
 
     fn renew(&self, to: Arc<Peer>, request: peer::RenewRequest) -> BoxFuture<'static, Result<peer::RenewResponse, PeerCallError>> {

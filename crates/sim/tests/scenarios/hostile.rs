@@ -309,7 +309,7 @@ fn a_member_without_keys_throws_no_shares_away() {
         assert!(wires.reset(peer(cluster, leads), reset).await.is_err());
         let seal = peer::SealRequest { seal_epoch: u64::MAX, order: Bytes::new() };
         assert!(wires.seal(peer(cluster, leads), seal).await.is_err());
-        let handed = peer::HandOverRequest { keyring_key: Bytes::from_static(&[7; 32]), seal_epoch: 1, only_if_open: false };
+        let handed = peer::HandOverRequest { keyring_key: Bytes::from_static(&[7; 32]), seal_epoch: 1, only_if_open: false, age_ms: 0 };
         assert!(wires.hand_over(peer(cluster, leads), handed).await.is_err());
         assert_eq!(coordinator.status().await.expect("it can be read").progress, 1, "the share is still there");
         // A holder's word is enough.

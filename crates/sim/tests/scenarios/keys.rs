@@ -418,6 +418,40 @@ fn the_key_of_a_rekey_does_not_open_a_node_that_was_sealed_after_it_had_asked() 
 }
 
 #[test]
+fn a_ceremony_does_not_open_a_node_that_was_sealed_after_it() {
+    for is_whole_cluster in [false, true] {
+        with_cluster(27, async |cluster| {
+            let [away, other, leader] = roles(cluster);
+            barrier(cluster, other).seal_this_node("a test").await;
+            // The leader offers the keys to every member, and tries again where that fails.
+            cut_off(cluster, away);
+            for text in &cluster.shares()[..3] {
+                barrier(cluster, leader).enter_share(share(text), false).await.unwrap();
+            }
+            sleep(Duration::from_secs(1)).await;
+            assert!(!barrier(cluster, other).is_sealed());
+            match is_whole_cluster {
+                false => barrier(cluster, away).seal_this_node("a test").await,
+                // It has no quorum, so nothing gets into the log.
+                true => drop(barrier(cluster, away).seal("a test").await),
+            }
+            // Until the seal has given up looking for a leader.
+            sleep(Duration::from_secs(5)).await;
+            cluster.network.heal();
+            sleep(Duration::from_secs(5)).await;
+            assert!(barrier(cluster, away).is_sealed(), "whole cluster: {is_whole_cluster}");
+
+            // It has declined the keys, so they are not offered to its next process.
+            cluster.crash(away).await.unwrap();
+            cluster.restart(away).await.unwrap();
+            sleep(Duration::from_secs(5)).await;
+            assert!(barrier(cluster, away).is_sealed(), "whole cluster: {is_whole_cluster}");
+            open_with(cluster, &cluster.shares(), 3).await;
+        });
+    }
+}
+
+#[test]
 fn a_sealed_node_tells_a_member_that_asks_for_the_key_of_a_rekey_that_it_has_none() {
     with_cluster(25, async |cluster| {
         barrier(cluster, 0).seal_this_node("a test").await;

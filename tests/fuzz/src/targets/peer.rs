@@ -41,7 +41,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
             .encode_to_vec(),
         peer::ResetRequest { purpose: purpose.clone(), nonce: "a".into(), ..Default::default() }.encode_to_vec(),
         peer::ProgressRequest { purpose }.encode_to_vec(),
-        peer::HandOverRequest { keyring_key: vec![1; 32].into(), seal_epoch: 1, only_if_open: false }.encode_to_vec(),
+        peer::HandOverRequest { keyring_key: vec![1; 32].into(), seal_epoch: 1, only_if_open: false, age_ms: 0 }.encode_to_vec(),
         peer::KeyringKeyRequest { proof: vec![1; 32].into(), ..Default::default() }.encode_to_vec(),
         peer::RenewRequest { certificate_request: vec![1; 32].into() }.encode_to_vec(),
     ];
