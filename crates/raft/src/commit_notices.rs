@@ -1,12 +1,13 @@
-//! [`CommitNotices`]: a leader tells its followers of a commit with the next entry, unless a read or a write at one of them waits for it.
+//! [`CommitNotices`]: a leader tells a follower of a commit with the next entry, unless a read or a write at that follower waits for it.
 //!
 //! Openraft follows each commit with a *notice*: an append request without entries. With few clients these are half of all messages, and
 //! they are sent just when the client's answer is. So a notice is held for a moment, and a later request, which says as much, replaces it.
 //!
 //! Always: only notices are dropped, or delayed for [`HOLD_MAX`]; the order of requests is kept.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -14,7 +15,7 @@ use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use storage::proof::Proven;
 use tokio::sync::Notify;
-use types::Index;
+use types::{Index, NodeId};
 
 use crate::config::{Entry, TypeConfig};
 
@@ -23,16 +24,32 @@ const HOLD_MAX: Duration = Duration::from_millis(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// Which commits are waited for. Shared by the streams to all followers.
+/// Commit notices per follower. A follower that waits speeds up only its own.
 #[derive(Default)]
-pub(crate) struct CommitNotices {
-    /// The highest index that some follower waits for.
+pub(crate) struct CommitNotices(Mutex<BTreeMap<NodeId, Arc<FollowerNotices>>>);
+
+impl CommitNotices {
+    pub(crate) fn of(&self, follower: &NodeId) -> Arc<FollowerNotices> {
+        let mut followers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(notices) = followers.get(follower) {
+            return Arc::clone(notices);
+        }
+        // Forgets followers without a stream, such as removed ones. The first request of a new stream has the newest commit.
+        followers.retain(|_, notices| Arc::strong_count(notices) > 1);
+        Arc::clone(followers.entry(follower.clone()).or_default())
+    }
+}
+
+/// Which commits one follower waits for. Shared by all streams to it.
+#[derive(Default)]
+pub(crate) struct FollowerNotices {
+    /// The highest index that it waits for.
     awaited: AtomicU64,
     raised: Notify,
 }
 
-impl CommitNotices {
-    /// A follower waits until it has applied `index`: no notice is held until all were told that it is committed.
+impl FollowerNotices {
+    /// The follower waits until it has applied `index`: no notice is held until it was told that this is committed.
     pub(crate) fn hurry(&self, index: Index) {
         if self.awaited.fetch_max(index.0, Ordering::Relaxed) < index.0 {
             self.raised.notify_waiters();
@@ -94,7 +111,7 @@ mod tests {
     use openraft::entry::RaftEntry as _;
     use storage::proof::{Draft, SIGNATURE_BYTES, TAG_BYTES};
     use tokio::time::{Instant, sleep_until};
-    use types::{NodeId, Position, Term, Timestamp};
+    use types::{Position, Term, Timestamp};
 
     use super::*;
     use crate::codec;
@@ -120,7 +137,7 @@ mod tests {
     }
 
     /// Offers each request at its millisecond, on a stream that stays open. Returns millisecond, entries and commit index of those that are sent.
-    async fn sent(notices: &Arc<CommitNotices>, offered: Vec<(u64, Request)>) -> Vec<(u128, usize, u64)> {
+    async fn sent(notices: &Arc<FollowerNotices>, offered: Vec<(u64, Request)>) -> Vec<(u128, usize, u64)> {
         let began = Instant::now();
         let requests = futures::stream::iter(offered).then(async |(at, request)| {
             sleep_until(began + Duration::from_millis(at)).await;
@@ -160,6 +177,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_commit_is_told_at_once_only_to_the_follower_that_waits_for_it() {
+        let notices = CommitNotices::default();
+        let [waiting, idle] = [2, 3].map(|node| notices.of(&NodeId::from(node)));
+        notices.of(&NodeId::from(2)).hurry(Index(1));
+        let offered = || vec![(0, write(1)), (1, notice(1))];
+        assert_eq!(sent(&waiting, offered()).await, [(0, 1, 0), (1, 0, 1)]);
+        assert_eq!(sent(&idle, offered()).await, [(0, 1, 0), (6, 0, 1)]);
+    }
+
+    #[test]
+    fn followers_without_a_stream_are_forgotten() {
+        let notices = CommitNotices::default();
+        let _stream = notices.of(&NodeId::from(1));
+        (2..100).for_each(|node| drop(notices.of(&NodeId::from(node))));
+        assert_eq!(notices.0.lock().unwrap().keys().collect::<Vec<_>>(), [&NodeId::from(1), &NodeId::from(99)]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_commit_of_all_but_ordinary_entries_is_told_at_once() {
         let unproven = Entry::new_normal(id(5), codec::propose(Timestamp(0), bytes::Bytes::new()));
         for entry in [Entry::new_blank(id(5)), proven(5, true), unproven] {
@@ -170,7 +205,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stream_that_ends_gives_up_its_notice() {
-        let requests = Arc::new(CommitNotices::default()).coalesce(futures::stream::iter([write(1), notice(1)]));
+        let requests = Arc::new(FollowerNotices::default()).coalesce(futures::stream::iter([write(1), notice(1)]));
         assert_eq!(requests.count().await, 2);
     }
 }

@@ -197,13 +197,13 @@ impl Inbound {
         Ok(response)
     }
 
-    /// Returns the index that a linearizable read must have applied, if this node leads.
-    pub async fn read_index(&self, request: peer::ReadIndexRequest) -> peer::ReadIndexResponse {
+    /// Returns the index that a linearizable read at `caller` must have applied, if this node leads.
+    pub async fn read_index(&self, caller: &NodeId, request: peer::ReadIndexRequest) -> peer::ReadIndexResponse {
         use peer::read_index_response::Outcome;
         let consistency = if request.quorum { ReadConsistency::Quorum } else { ReadConsistency::Lease };
         let outcome = match self.core.leader_reads.read_index(consistency).await {
             Ok(position) => {
-                self.core.commit_notices.hurry(Index(position.index()));
+                self.core.commit_notices.of(caller).hurry(Index(position.index()));
                 Outcome::ReadIndex(peer::ReadIndex { position: Some(codec::position_to_peer(&position)) })
             }
             Err(leader) => Outcome::Leader(leader.map(|id| id.to_string()).unwrap_or_default()),
@@ -245,7 +245,7 @@ impl Inbound {
             while let Some(result) = results.next().await {
                 let outcome = match result {
                     Ok(Ok(response)) => {
-                        self.core.commit_notices.hurry(Index(response.log_id.index()));
+                        self.core.commit_notices.of(caller).hurry(Index(response.log_id.index()));
                         outcome_to_peer(response.log_id.index(), response.response)
                     }
                     Ok(Err(error)) => refusal_to_peer(error),

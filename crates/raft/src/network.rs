@@ -194,7 +194,7 @@ impl NetStreamAppend<TypeConfig> for Connection {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let Network { transport, addresses, peer_errors, quorum_acks, commit_notices, .. } = self.network.clone();
-        let mut input = commit_notices.coalesce(input).boxed();
+        let mut input = commit_notices.of(&self.peer.id).coalesce(input).boxed();
         let unanswered = Unanswered::new(self.peer.id.clone(), &quorum_acks);
         let (sending, peer) = (unanswered.clone(), Arc::clone(&self.peer));
         async move {

@@ -92,8 +92,8 @@ impl Raft for RaftService {
     }
 
     async fn read_index(&self, request: Request<peer::ReadIndexRequest>) -> Result<Response<peer::ReadIndexResponse>, Status> {
-        self.admission.admit(&request)?;
-        Ok(Response::new(self.inbound.read_index(request.into_inner()).await))
+        let caller = self.admission.admit(&request)?;
+        Ok(Response::new(self.inbound.read_index(&caller, request.into_inner()).await))
     }
 
     async fn read_indexes(&self, request: Request<Streaming<peer::ReadIndexRequest>>) -> Result<Response<Self::ReadIndexesStream>, Status> {
@@ -109,7 +109,7 @@ impl Raft for RaftService {
                 if inbound.core().cluster.peer(&caller).is_none() {
                     return Err(Status::permission_denied("the caller is no member any more"));
                 }
-                Ok(inbound.read_index(ask).await)
+                Ok(inbound.read_index(&caller, ask).await)
             }
         });
         Ok(Response::new(answers.boxed()))

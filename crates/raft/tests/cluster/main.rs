@@ -91,7 +91,9 @@ impl Transport for Switchboard {
         to: Arc<Peer>,
         request: peer::ReadIndexRequest,
     ) -> BoxFuture<'static, Result<peer::ReadIndexResponse, TransportError>> {
-        self.call(&to, |inbound| async move { Ok(inbound.read_index(request).await) })
+        // Nobody here asks who calls.
+        let from = to.id.clone();
+        self.call(&to, |inbound| async move { Ok(inbound.read_index(&from, request).await) })
     }
 
     fn propose(&self, to: Arc<Peer>, request: peer::ProposeRequest) -> BoxFuture<'static, Result<peer::ProposeResponse, TransportError>> {

@@ -228,8 +228,9 @@ impl Transport for SimPeers {
         to: Arc<Peer>,
         request: peer::ReadIndexRequest,
     ) -> BoxFuture<'static, Result<peer::ReadIndexResponse, TransportError>> {
+        let from = self.from.clone();
         self.raft(&to, "read_index", READ_INDEX_TIMEOUT, request, |endpoint, request| async move {
-            Ok(endpoint.inbound.read_index(request).await)
+            Ok(endpoint.inbound.read_index(&from, request).await)
         })
     }
 

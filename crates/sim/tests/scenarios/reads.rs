@@ -51,6 +51,29 @@ impl Acknowledged {
     }
 }
 
+/// The leader holds the notice of a commit for 5 ms, unless a follower waits for it.
+#[test]
+fn reads_and_writes_at_a_follower_do_not_wait_for_a_held_notice() {
+    const ROUND_TRIP: Duration = Duration::from_millis(2);
+    simulated(async {
+        let mut cluster = serving(189).await;
+        cluster.network.set_weather(Weather { delay: Duration::from_micros(100)..ROUND_TRIP / 2, loss_percent: 0 });
+        let (client, leader) = (cluster.client(), cluster.leader().expect("a healthy cluster has a leader"));
+        let follower = (leader + 1) % 3;
+        let mut fastest = [Duration::MAX; 3];
+        for value in 1..=20 {
+            let steps = [(leader, Action::Write(value)), (follower, Action::Read), (follower, Action::Write(value))];
+            for ((at, action), fastest) in steps.into_iter().zip(&mut fastest) {
+                let asked = Instant::now();
+                assert!(matches!(client.operate(&cluster.nodes[at], KEY, action).await, Outcome::Answered(_)));
+                *fastest = asked.elapsed().min(*fastest);
+            }
+        }
+        let [write_at_leader, read, write] = fastest;
+        assert!(read <= ROUND_TRIP && write <= write_at_leader + 2 * ROUND_TRIP, "{fastest:?}");
+    });
+}
+
 /// Nodes are cut off, crash and come back; the wires lose things. Meanwhile every stale read must keep its bound.
 #[test]
 fn a_bounded_stale_read_lacks_nothing_older_than_its_bound() {

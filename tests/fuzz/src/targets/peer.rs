@@ -77,7 +77,7 @@ async fn tell(life: &Life, from: &NodeId, kind: u8, bytes: &[u8]) -> Option<Stri
         3 => said(raft.transfer_leader(message(bytes)?).await),
         4 => said(raft.rejoin(message(bytes)?).await),
         5 => format!("{:?}", raft.check(message(bytes)?).await.totals.is_some()),
-        6 => format!("{:?}", raft.read_index(message(bytes)?).await.outcome.is_some()),
+        6 => format!("{:?}", raft.read_index(from, message(bytes)?).await.outcome.is_some()),
         7 => said(raft.propose(from, message(bytes)?).await),
         8 => said(raft.membership(message(bytes)?).await),
         9 => said(barrier.peer_submit(message(bytes)?)),
