@@ -106,7 +106,7 @@ impl Barrier {
         self.inner.sealed_on_purpose_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wipes the keys on an operator's request. Returns whether there were any.
+    /// Wipes the keys on an operator's request, and records the time so that earlier hand-overs are declined. Returns whether there were any keys.
     fn wipe_keys(&self) -> bool {
         *self.sealed_on_purpose_at() = Some(Instant::now());
         self.keys().seal()

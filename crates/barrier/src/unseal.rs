@@ -206,6 +206,7 @@ impl Barrier {
     }
 
     /// Takes the keys that the coordinator sends after a ceremony, or any member after a rekey, if they are this cluster's and nobody has sealed it since.
+    /// After such a seal the answer is `declined`, which ends the sender's retries.
     pub fn peer_hand_over(&self, caller: &NodeId, request: &peer::HandOverRequest) -> Result<peer::HandOverResponse, HandOverError> {
         match self.accept_hand_over(caller, request) {
             Ok(()) => Ok(peer::HandOverResponse { declined: false }),

@@ -4,7 +4,7 @@
 //! in their last bytes.
 //!
 //! Always: a branch names the first bit in which the keys below it differ, so bits rise on the way down. Keys are only added.
-//! Holds no keys: they are numbered from 0 in the order of adding, and each call is told where to find them.
+//! The caller stores the keys. The tree numbers them from 0 in insertion order, and reads them through a `key_of` function.
 
 use std::ops::Bound;
 
