@@ -1,6 +1,6 @@
 //! Members that are sealed while this node is open: shares that are entered here open them too, by the same ceremony as any other.
 //!
-//! Always: an open node takes a share only while it sees a sealed member that it could open, and throws away what was given for members that
+//! Always: an open node takes a first share only while it sees a sealed member that it could open, and throws away what was given for members that
 //! have opened since, or were not seen for some minutes.
 
 use std::time::Duration;
@@ -28,7 +28,10 @@ impl Barrier {
     /// A share at a node that is open: it counts towards opening the members that are sealed. When there is none, nothing is taken.
     pub(crate) async fn enter_share_while_open(&self, share: Share, options: &UnsealOptions) -> Result<SealStatus, ShareError> {
         let records = self.records_for_share().await?;
-        if self.sealed_members().await.sealed.is_empty() {
+        let Said { sealed, is_silent } = self.sealed_members().await;
+        // The member for which a ceremony was begun may not answer just now.
+        let is_needed = !sealed.is_empty() || (is_silent && !self.progress().await.shares.is_empty());
+        if !is_needed {
             return Ok(self.status().await?);
         }
         let progress = match self.enter(Purpose::Unseal, share, options).await {
