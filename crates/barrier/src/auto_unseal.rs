@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crypto::RootKey;
+use tokio::time::Instant;
 
 use crate::barrier::Barrier;
 use crate::journal::OpenedBy;
+use crate::keys::Grant;
 use crate::records::{self, Records};
 use crate::seals::{Seal, UnsealError, within_limit};
 use crate::unseal::LOOK_PAUSE;
@@ -31,15 +33,17 @@ impl Barrier {
     /// Unseals this node by the first of its seals that returns the root key.
     pub(crate) async fn unseal_by_seals(&self) {
         let mut seals: Vec<Arc<dyn Seal>> = self.inner.opening.seals.usable().cloned().collect();
-        let (mut first_epoch, mut pause, mut refusing) = (None, RETRY_PAUSE_MIN, Vec::new());
+        let (mut first_attempt, mut pause, mut refusing) = (None, RETRY_PAUSE_MIN, Vec::new());
         while !seals.is_empty() {
             let Some(records) = self.newest_records().await else { return };
-            if *first_epoch.get_or_insert(records.epoch) < records.epoch {
+            // A seal that comes while the seals do not answer is later than this.
+            let grant = *first_attempt.get_or_insert_with(|| Grant::now(records.epoch));
+            if grant.epoch < records.epoch {
                 return tracing::warn!(
                     "the cluster was sealed while this node waited for its seals: it stays sealed until shares are entered"
                 );
             }
-            let Some(answers) = self.try_seals(&records, &seals, &mut refusing).await else { return };
+            let Some(answers) = self.try_seals(&records, grant.at, &seals, &mut refusing).await else { return };
             seals.retain(|seal| answers.iter().any(|id| id == seal.id()));
             let is_refused = seals.iter().all(|seal| refusing.iter().any(|id| id == seal.id()));
             let now = if is_refused { REFUSED_PAUSE } else { pause };
@@ -53,11 +57,11 @@ impl Barrier {
     /// The cluster's records once it has some. A node that was away must not use the seals of that time, nor miss a seal that was requested
     /// meanwhile.
     async fn newest_records(&self) -> Option<Records> {
-        let deadline = tokio::time::Instant::now() + NEWEST_RECORDS_MAX;
+        let deadline = Instant::now() + NEWEST_RECORDS_MAX;
         loop {
             let newest = match self.inner.raft.read().await {
                 Ok(table) => Some(records::read(&*table)),
-                Err(_) if tokio::time::Instant::now() >= deadline => Some(self.records_here()),
+                Err(_) if Instant::now() >= deadline => Some(self.records_here()),
                 Err(_) => None,
             };
             match newest {
@@ -78,7 +82,13 @@ impl Barrier {
 
     /// Asks one seal after the other. Returns the ids of those to ask again, and adds those that refuse to `refusing`; `None` once this node is unsealed
     /// or stops.
-    async fn try_seals(&self, records: &Records, seals: &[Arc<dyn Seal>], refusing: &mut Vec<String>) -> Option<Vec<String>> {
+    async fn try_seals(
+        &self,
+        records: &Records,
+        granted_at: Instant,
+        seals: &[Arc<dyn Seal>],
+        refusing: &mut Vec<String>,
+    ) -> Option<Vec<String>> {
         let mut again = Vec::new();
         for seal in seals {
             let answer = self.while_sealed(records.seals.open_by(&**seal)).await?;
@@ -88,7 +98,7 @@ impl Barrier {
             refusing.retain(|known| known != id);
             match answer {
                 Ok(Some(root)) => {
-                    if self.unseal_with(&root, records, &**seal).await {
+                    if self.unseal_with(&root, records, granted_at, &**seal).await {
                         return None;
                     }
                 }
@@ -121,11 +131,11 @@ impl Barrier {
     }
 
     /// Unseals this node by the root key that `seal` has returned. False if that key does not do it.
-    async fn unseal_with(&self, root: &RootKey, records: &Records, seal: &dyn Seal) -> bool {
+    async fn unseal_with(&self, root: &RootKey, records: &Records, granted_at: Instant, seal: &dyn Seal) -> bool {
         // As holders of shares want that have come meanwhile.
         let left_out = self.ceremony().left_out().clone();
         let (kind, id) = (seal.kind(), seal.id());
-        if let Err(error) = self.open_by(root, records, OpenedBy::Seal { kind, name: id.to_owned() }, &left_out) {
+        if let Err(error) = self.open_by(root, records, OpenedBy::Seal { kind, name: id.to_owned() }, granted_at, &left_out) {
             tracing::error!(%error, kind, id, "unseal by the root key that the seal has returned");
             return false;
         }
@@ -161,17 +171,17 @@ impl Barrier {
     async fn watch_health(&self, seal: &dyn Seal) {
         let (kind, id) = (seal.kind(), seal.id());
         // The first check comes soon: a seal that did not unseal this node was not called yet.
-        let mut due = tokio::time::Instant::now();
+        let mut due = Instant::now();
         loop {
             tokio::time::sleep(HEALTH_RETRY_INTERVAL).await;
             // An unseal or a migration may have found it failing too.
             let known = self.seal_health().into_iter().find(|known| known.id == id);
-            if !known.as_ref().is_some_and(|known| known.may_recover) && tokio::time::Instant::now() < due {
+            if !known.as_ref().is_some_and(|known| known.may_recover) && Instant::now() < due {
                 continue;
             }
             let was_healthy = known.is_none_or(|known| known.failing_since.is_none());
             let checked = self.check_seal(seal).await;
-            due = tokio::time::Instant::now() + HEALTH_CHECK_INTERVAL;
+            due = Instant::now() + HEALTH_CHECK_INTERVAL;
             self.keep_health(seal, checked.as_ref().err().map(UnsealError::is_temporary));
             match checked {
                 Ok(()) if !was_healthy => tracing::info!(kind, id, "the seal answers again"),

@@ -94,8 +94,6 @@ pub(crate) struct Inner {
     /// Held while this node sends its shares to the coordinator: one task at a time.
     pub(crate) submission_turn: tokio::sync::Mutex<()>,
     pub(crate) challenges: Challenges,
-    /// When an operator's seal last wiped this node's keys, other than through the log.
-    pub(crate) sealed_on_purpose_at: std::sync::Mutex<Option<tokio::time::Instant>>,
     /// Which shares were seen to be right.
     pub(crate) last_verified: LastVerified,
     /// Shares that are to undo a forced restore.
@@ -208,7 +206,6 @@ impl Barrier {
             encryption_reserve: EncryptionReserve::new(operations_max),
             submission_turn: tokio::sync::Mutex::default(),
             challenges: Challenges::default(),
-            sealed_on_purpose_at: std::sync::Mutex::default(),
             last_verified: LastVerified::default(),
             undoing: crate::undo::Entered::default(),
             raise_after,

@@ -17,6 +17,7 @@ use types::NodeId;
 use crate::barrier::Barrier;
 use crate::journal::{Act, Entry};
 use crate::keyring::Keyring;
+use crate::keys::Grant;
 use crate::peers::PeerCallError;
 use crate::unseal::{HAND_OVER_PAUSE, KeyRefusal, LOOK_PAUSE};
 
@@ -164,8 +165,8 @@ impl Barrier {
             Some(given) => {
                 self.journal(Entry::new(Act::KeysGiven { to: caller.clone() }));
                 if has_proofs {
-                    let (barrier, epoch) = (self.clone(), given.seal_epoch);
-                    self.inner.tasks.spawn(async move { barrier.hand_over(member, epoch, true).await });
+                    let (barrier, grant) = (self.clone(), Grant::now(given.seal_epoch));
+                    self.inner.tasks.spawn(async move { barrier.hand_over(member, grant, true).await });
                 }
                 Ok(given)
             }

@@ -107,8 +107,8 @@ pub(crate) enum Event {
     SealsRead(Splits),
     /// A holder has entered a share at this node, and wants these members to get no keys by it. `nonce` names the attempt to unseal if it is the first.
     ShareEntered { purpose: Purpose, share: SplitShare, left_out: BTreeSet<NodeId>, nonce: Uuid, coordinator: Coordinator },
-    /// Another node hands on the shares that were entered there, under the nonce of its attempt to unseal. `is_again`: none of them just now.
-    SharesReported { purpose: Purpose, shares: Vec<SplitShare>, left_out: BTreeSet<NodeId>, nonce: Uuid, is_again: bool },
+    /// Another node hands on the shares that were entered there.
+    SharesReported(Report),
     /// The caller that entered the last share still waits for the result.
     CallerWaits { purpose: Purpose, coordinator: Coordinator },
     /// The time to look whether the coordinator has the shares that are kept here: it has those of these numbers.
@@ -131,6 +131,19 @@ pub(crate) enum Event {
     Sealed,
 }
 
+/// The shares of one purpose that were entered at another node.
+pub(crate) struct Report {
+    pub(crate) purpose: Purpose,
+    pub(crate) shares: Vec<SplitShare>,
+    pub(crate) left_out: BTreeSet<NodeId>,
+    /// Of that node's attempt to unseal.
+    pub(crate) nonce: Uuid,
+    /// None of them was entered just now.
+    pub(crate) is_again: bool,
+    /// When the last of them was entered.
+    pub(crate) entered_at: Instant,
+}
+
 /// What is to be done about an event.
 pub(crate) enum Effect {
     /// Report that the shares of these numbers had come before: each counts once.
@@ -143,8 +156,18 @@ pub(crate) enum Effect {
     ReportNoCoordinator,
     /// Hand these shares to the coordinator, and feed its answer back.
     Submit(Submission),
-    /// Open what the shares were entered for: a quorum of this split has come. These members get no keys by it.
-    Open { split: String, shares: Vec<Share>, left_out: BTreeSet<NodeId> },
+    /// Open what the shares were entered for.
+    Open(CompleteQuorum),
+}
+
+/// As many shares of one split as its threshold.
+pub(crate) struct CompleteQuorum {
+    pub(crate) split: String,
+    pub(crate) shares: Vec<Share>,
+    /// Members that get no keys by them.
+    pub(crate) left_out: BTreeSet<NodeId>,
+    /// When a holder last entered a share for this purpose.
+    pub(crate) entered_at: Instant,
 }
 
 /// All shares of one purpose that are kept here, for the coordinator.
@@ -153,6 +176,8 @@ pub(crate) struct Submission {
     pub(crate) left_out: BTreeSet<NodeId>,
     /// Of an attempt to unseal.
     pub(crate) nonce: Option<Uuid>,
+    /// When the last of the shares was entered; `None` if there is none.
+    pub(crate) entered_at: Option<Instant>,
 }
 
 /// How far a ceremony has come at this node.
@@ -171,6 +196,8 @@ struct Collected {
     shares: BTreeMap<(String, u8), Share>,
     /// Of an attempt to unseal: what it is called, then every other nonce under which shares came that are counted here.
     nonces: Vec<Uuid>,
+    /// When a holder last entered one of them, at whichever node. Handing them on does not change it.
+    entered_at: Instant,
     /// Until when a quorum of them is lent to a caller.
     lent_until: Option<Instant>,
 }
@@ -204,9 +231,7 @@ impl Ceremony {
             Event::ShareEntered { purpose, share, left_out, nonce, coordinator } => {
                 return self.enter(purpose, share, left_out, nonce, coordinator, now);
             }
-            Event::SharesReported { purpose, shares, left_out, nonce, is_again } => {
-                return self.take_reported(purpose, shares, left_out, nonce, is_again, now);
-            }
+            Event::SharesReported(report) => return self.take_reported(report, now),
             Event::CallerWaits { purpose, coordinator } => return self.proceed(purpose, coordinator, now),
             Event::HandOnDue { purpose, coordinator, there } => return self.hand_on(purpose, coordinator, &there, now),
             Event::Accepted { submitted, nonce } => self.rename(submitted, nonce),
@@ -289,7 +314,7 @@ impl Ceremony {
             self.needed = Some(now);
             self.left_out.extend(left_out);
         }
-        let is_new = self.add(purpose, share, nonce);
+        let is_new = self.add(purpose, share, nonce, now);
         let mut effects = self.proceed(purpose, coordinator, now);
         if coordinator == Coordinator::Here && !is_new {
             effects.push(Effect::ReportRepeated(vec![number]));
@@ -297,15 +322,8 @@ impl Ceremony {
         effects
     }
 
-    fn take_reported(
-        &mut self,
-        purpose: Purpose,
-        shares: Vec<SplitShare>,
-        left_out: BTreeSet<NodeId>,
-        nonce: Uuid,
-        is_again: bool,
-        now: Instant,
-    ) -> Vec<Effect> {
+    fn take_reported(&mut self, report: Report, now: Instant) -> Vec<Effect> {
+        let Report { purpose, shares, left_out, nonce, is_again, entered_at } = report;
         let attempt = if let Purpose::Operation(_, attempt) = purpose { attempt } else { nonce };
         if self.has_ended(attempt) {
             return vec![Effect::ReportEnded];
@@ -317,7 +335,7 @@ impl Ceremony {
                 self.needed = Some(now);
                 self.left_out.extend(left_out.iter().cloned());
             }
-            if !self.add(purpose, share, nonce) {
+            if !self.add(purpose, share, nonce, entered_at) {
                 repeated.push(number);
             }
         }
@@ -355,7 +373,7 @@ impl Ceremony {
         let entered = newest.and_then(|Newest { share, left_out }| Some((before?.shares.remove_entry(&share)?, left_out)));
         let Some((((split, _), share), left_out)) = entered else { return vec![Effect::ReportEnded] };
         self.left_out = left_out;
-        self.add(Purpose::Unseal, SplitShare { split, share }, nonce);
+        self.add(Purpose::Unseal, SplitShare { split, share }, nonce, now);
         self.proceed(Purpose::Unseal, coordinator, now)
     }
 
@@ -365,17 +383,18 @@ impl Ceremony {
     }
 
     /// Adds a share; false when it was there already.
-    fn add(&mut self, purpose: Purpose, SplitShare { split, share }: SplitShare, nonce: Uuid) -> bool {
+    fn add(&mut self, purpose: Purpose, SplitShare { split, share }: SplitShare, nonce: Uuid, entered_at: Instant) -> bool {
         let at = self.collected.iter().position(|collected| collected.purpose == purpose).unwrap_or_else(|| {
             if self.collected.len() >= PURPOSES_MAX
                 && let Some(oldest) = self.collected.iter().position(|collected| collected.purpose != Purpose::Unseal)
             {
                 self.collected.remove(oldest);
             }
-            self.collected.push(Collected { purpose, shares: BTreeMap::new(), nonces: Vec::new(), lent_until: None });
+            self.collected.push(Collected { purpose, shares: BTreeMap::new(), nonces: Vec::new(), entered_at, lent_until: None });
             self.collected.len() - 1
         });
         let collected = &mut self.collected[at];
+        collected.entered_at = collected.entered_at.max(entered_at);
         if purpose == Purpose::Unseal && !collected.nonces.contains(&nonce) && collected.nonces.len() < NONCES_MAX {
             collected.nonces.push(nonce);
         }
@@ -440,9 +459,10 @@ impl Ceremony {
 
     fn submission(&self, purpose: Purpose) -> Submission {
         let shares = self.of(purpose).into_iter().flat_map(|collected| collected.shares.values()).map(copy).collect();
+        let entered_at = self.of(purpose).map(|collected| collected.entered_at);
         match purpose {
-            Purpose::Unseal => Submission { shares, left_out: self.left_out.clone(), nonce: self.nonce() },
-            Purpose::Operation(..) => Submission { shares, left_out: BTreeSet::new(), nonce: None },
+            Purpose::Unseal => Submission { shares, left_out: self.left_out.clone(), nonce: self.nonce(), entered_at },
+            Purpose::Operation(..) => Submission { shares, left_out: BTreeSet::new(), nonce: None, entered_at },
         }
     }
 
@@ -455,16 +475,17 @@ impl Ceremony {
         let (split, quorum) = self.splits.as_ref()?.quorums.iter().find(is_complete)?;
         let shares = collected.shares.iter().filter(|((of, _), _)| of == split).take(quorum.threshold().into());
         let shares = shares.map(|(_, share)| copy(share)).collect();
+        let (split, entered_at) = (split.clone(), collected.entered_at);
         if purpose != Purpose::Unseal {
             if collected.lent_until.is_some_and(|until| now < until) {
                 return None;
             }
             collected.lent_until = Some(now + LENT_MAX);
-            return Some(Effect::Open { split: split.clone(), shares, left_out: BTreeSet::new() });
+            return Some(Effect::Open(CompleteQuorum { split, shares, left_out: BTreeSet::new(), entered_at }));
         }
-        let (split, left_out) = (split.clone(), std::mem::take(&mut self.left_out));
+        let left_out = std::mem::take(&mut self.left_out);
         self.discard(Purpose::Unseal);
-        Some(Effect::Open { split, shares, left_out })
+        Some(Effect::Open(CompleteQuorum { split, shares, left_out, entered_at }))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Whether the barrier is open, and the keys while it is. The one place that holds them.
 //!
-//! Always: keys that were handed out before the newest seal that this node has applied do not open it; the keyring is the newest that was
+//! Always: keys that were granted before this node's newest seal, by the log or by an operator, do not open it; the keyring is the newest that was
 //! applied, or `behind` says that its key is still to be got. Around a re-encryption ([`crate::reencryption`]), where some states are under the keys of
 //! before and others under their successors, each state is read by its own.
 
@@ -36,10 +36,27 @@ struct State {
     opened: Option<Opened>,
     /// The newest seal epoch that was applied since the start. Whoever read an older one read it before that seal.
     newest_epoch: u64,
+    /// When an operator last sealed this node other than through the log. Such a seal starts no epoch.
+    sealed_on_purpose_at: Option<Instant>,
     /// The newest keyring that was applied since the start, sealed. Whoever opens the node may have read an older one just before.
     newest_keyring: Option<Vec<u8>>,
     /// A restore has put another cluster's records here, and its keys must look at them first: keys that are there do not make the node open.
     unfinished: bool,
+}
+
+/// When keys were granted. A seal that came later makes them void.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Grant {
+    /// The seal epoch at that time.
+    pub(crate) epoch: u64,
+    /// When the last share was entered, or when a seal or a member was asked.
+    pub(crate) at: Instant,
+}
+
+impl Grant {
+    pub(crate) fn now(epoch: u64) -> Grant {
+        Grant { epoch, at: Instant::now() }
+    }
 }
 
 /// What a seal epoch in the log has changed at this node.
@@ -83,7 +100,8 @@ pub(crate) struct Keys {
 
 impl Keys {
     pub(crate) fn sealed() -> Keys {
-        let state = RwLock::new(State { opened: None, newest_epoch: 0, newest_keyring: None, unfinished: false });
+        let state =
+            RwLock::new(State { opened: None, newest_epoch: 0, sealed_on_purpose_at: None, newest_keyring: None, unfinished: false });
         let closed = || watch::Sender::new(false);
         Keys { state, is_open: closed(), behind: closed(), finishing: closed() }
     }
@@ -138,11 +156,13 @@ impl Keys {
         Some(act(Held { keyring: &opened.keyring, keyring_key: &opened.keyring_key, epoch: opened.epoch }))
     }
 
-    /// Opens the barrier, or gives an open one a newer keyring. `epoch` is the seal epoch at which the keys were handed out; false, and
-    /// nothing is opened, when the cluster has been sealed since. A barrier that is up to date keeps its keys, and returns true.
+    /// Opens the barrier, or gives an open one a newer keyring. Returns false, and opens nothing, if the cluster or this node has been sealed since
+    /// `grant`. A barrier that is up to date keeps its keys, and returns true.
     #[must_use]
-    pub(crate) fn open(&self, keyring: Keyring, keyring_key: KeyringKey, cluster: ClusterId, epoch: u64) -> bool {
-        self.install(&mut self.write(), keyring, keyring_key, cluster, epoch)
+    pub(crate) fn open(&self, keyring: Keyring, keyring_key: KeyringKey, cluster: ClusterId, grant: Grant) -> bool {
+        let mut state = self.write();
+        let is_void = state.opened.is_none() && state.sealed_on_purpose_at.is_some_and(|sealed| grant.at < sealed);
+        !is_void && self.install(&mut state, keyring, keyring_key, cluster, grant.epoch)
     }
 
     /// As [`Keys::open`], but a sealed barrier stays sealed.
@@ -258,6 +278,13 @@ impl Keys {
         self.wipe(&mut self.write())
     }
 
+    /// As [`Keys::seal`], and refuses from now on all keys that were granted before. A restart forgets that.
+    pub(crate) fn seal_on_purpose(&self) -> bool {
+        let mut state = self.write();
+        state.sealed_on_purpose_at = Some(Instant::now());
+        self.wipe(&mut state)
+    }
+
     fn wipe(&self, state: &mut State) -> bool {
         let had_keys = state.opened.take().is_some();
         if had_keys {
@@ -307,7 +334,7 @@ mod tests {
 
     fn opened(keys: &Keys, rng: &dyn Rng, epoch: u64) -> (bool, Vec<u8>) {
         let (keyring, sealed) = Keyring::generate(&key(1), CLUSTER, Timestamp(0), rng);
-        (keys.open(keyring, key(1), CLUSTER, epoch), sealed)
+        (keys.open(keyring, key(1), CLUSTER, Grant::now(epoch)), sealed)
     }
 
     #[test]
@@ -332,7 +359,7 @@ mod tests {
         let (older, sealed) = Keyring::generate(&key(1), CLUSTER, Timestamp(0), &rng);
         let rotated = Keyring::rotated(&key(1), CLUSTER, &sealed, Timestamp(1), &rng).unwrap();
         keys.renew(&rotated, Revision(2));
-        assert!(keys.open(older, key(1), CLUSTER, 1));
+        assert!(keys.open(older, key(1), CLUSTER, Grant::now(1)));
         assert_eq!(keys.with(|keyring| keyring.newest().version), Some(2));
         assert!(!*keys.watch_behind().borrow());
 
@@ -341,7 +368,7 @@ mod tests {
         let (older, _) = Keyring::generate(&key(1), CLUSTER, Timestamp(0), &rng);
         let (_, of_next_key) = Keyring::generate(&key(2), CLUSTER, Timestamp(0), &rng);
         keys.renew(&of_next_key, Revision(2));
-        assert!(keys.open(older, key(1), CLUSTER, 1));
+        assert!(keys.open(older, key(1), CLUSTER, Grant::now(1)));
         assert!(*keys.watch_behind().borrow());
     }
 
@@ -356,6 +383,18 @@ mod tests {
         assert!(replace(1, &first) && !keys.is_behind(), "the old key is back");
         keys.seal();
         assert!(!replace(2, &rekeyed) && !keys.is_open());
+    }
+
+    #[test]
+    fn keys_from_before_a_seal_on_purpose_do_not_open_the_node() {
+        let (keys, rng) = (Keys::sealed(), rng());
+        let earlier = Grant { epoch: 1, at: Instant::now() - Duration::from_millis(1) };
+        let opens = |grant| keys.open(Keyring::generate(&key(1), CLUSTER, Timestamp(0), &rng).0, key(1), CLUSTER, grant);
+        keys.seal();
+        assert!(opens(earlier), "no operator has sealed it");
+        assert!(keys.seal_on_purpose());
+        assert!(!opens(earlier) && !keys.is_open());
+        assert!(opens(Grant::now(1)) && keys.is_open());
     }
 
     #[test]
@@ -397,7 +436,7 @@ mod tests {
         let rekeyed = Keyring::resealed(&key(1), &key(2), CLUSTER, &rotated, &rng).unwrap();
         keys.renew(&rekeyed, Revision(2));
         assert_eq!((version(), *behind.borrow()), (2, true));
-        assert!(keys.open(Keyring::open(&key(2), CLUSTER, &rekeyed).unwrap(), key(2), CLUSTER, 1));
+        assert!(keys.open(Keyring::open(&key(2), CLUSTER, &rekeyed).unwrap(), key(2), CLUSTER, Grant::now(1)));
         assert!(!*behind.borrow());
 
         // One that this node has proposed.

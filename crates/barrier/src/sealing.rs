@@ -3,7 +3,7 @@
 //! One write to the log (the seal epoch) seals all nodes: each wipes its keys when it applies it. Nodes that can be reached are asked besides, so that
 //! a cluster without a quorum can be sealed. A sealed leader hands leadership to an open member.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -70,7 +70,7 @@ impl Barrier {
         });
         let nodes = sealing.await.unwrap_or_default();
         // Keys that a ceremony handed over before the entry was applied are gone as well.
-        if self.wipe_keys() {
+        if self.keys().seal_on_purpose() {
             self.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).actor(by));
         }
         tracing::info!(all = nodes.iter().all(|node| node.state == SealedState::Confirmed), "sealed");
@@ -97,23 +97,8 @@ impl Barrier {
         }
     }
 
-    /// Whether an operator has sealed this node within the last `duration`. A restart forgets that.
-    pub(crate) fn was_sealed_on_purpose_within(&self, duration: Duration) -> bool {
-        self.sealed_on_purpose_at().is_some_and(|at| at.elapsed() < duration)
-    }
-
-    fn sealed_on_purpose_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.inner.sealed_on_purpose_at.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Wipes the keys on an operator's request, and records the time so that earlier hand-overs are declined. Returns whether there were any keys.
-    fn wipe_keys(&self) -> bool {
-        *self.sealed_on_purpose_at() = Some(Instant::now());
-        self.keys().seal()
-    }
-
     fn wipe(&self) {
-        self.wipe_keys();
+        self.keys().seal_on_purpose();
         self.feed(Event::Sealed);
     }
 
@@ -200,7 +185,7 @@ impl Barrier {
             return Ok(self.peer_status());
         }
         // The log entry may arrive at the same time. Only the one that wipes the keys writes to the journal.
-        if self.wipe_keys() {
+        if self.keys().seal_on_purpose() {
             self.feed(Event::Sealed);
             self.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).caller(caller));
         } else if !self.ceremony().progress(Purpose::Unseal).numbers.is_empty() {

@@ -13,7 +13,7 @@ pub use device::{DeviceState, MemoryDevice};
 
 use crate::changes::{Change as ChangedRecords, ChangeLog};
 use crate::keyring::Keyring;
-use crate::keys::Keys;
+use crate::keys::{Grant, Keys};
 use crate::plan::Plan;
 use crate::view::View;
 
@@ -33,7 +33,7 @@ impl MemoryBarrier {
         let (key, cluster) = (KeyringKey::generate(&rng), ClusterId(Uuid::nil()));
         let (keyring, _) = Keyring::generate(&key, cluster, Timestamp(0), &rng);
         let keys = Arc::new(Keys::sealed());
-        assert!(keys.open(keyring, key, cluster, 1), "never sealed");
+        assert!(keys.open(keyring, key, cluster, Grant::now(1)), "never sealed");
         MemoryBarrier { table: MemoryTable::new(), keys, rng, changes: ChangeLog::new(), next: std::sync::Mutex::new(1) }
     }
 

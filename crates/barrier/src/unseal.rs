@@ -21,7 +21,7 @@ use crate::ceremony::driver::{ShareError, UnsealOptions};
 use crate::ceremony::{Event, Purpose};
 use crate::journal::{Act, Entry, OpenedBy};
 use crate::keyring::Keyring;
-use crate::keys::Keys;
+use crate::keys::Grant;
 use crate::records::{RecordError, Records};
 
 /// How long the coordinator tries to hand the keys to a member that does not answer.
@@ -144,14 +144,22 @@ impl Barrier {
         self.enter_share_to_unseal(share, &UnsealOptions { migrate, left_out }).await
     }
 
-    /// Opens this node, and hands the keys to every other one but those that are left out.
-    pub(crate) fn open_by(&self, root: &RootKey, records: &Records, by: OpenedBy, left_out: &BTreeSet<NodeId>) -> Result<(), ShareError> {
+    /// Opens this node, and hands the keys to every other one but those that are left out. A node that an operator has sealed since `granted_at` stays sealed.
+    pub(crate) fn open_by(
+        &self,
+        root: &RootKey,
+        records: &Records,
+        by: OpenedBy,
+        granted_at: Instant,
+        left_out: &BTreeSet<NodeId>,
+    ) -> Result<(), ShareError> {
+        let grant = Grant { epoch: records.epoch, at: granted_at };
         let keyring_key = root.derive_keyring_key();
         let cluster = records.seals.cluster_id;
         let keyring = Keyring::open(&keyring_key, cluster, &records.keyring)?;
         // An open node that has missed a rekey needs the new key too: the old one would open no other member.
         if self.is_sealed() || self.keys().is_behind() {
-            if !self.keys().open(keyring, keyring_key, cluster, records.epoch) {
+            if !self.keys().open(keyring, keyring_key, cluster, grant) {
                 return Err(ShareError::SealedMeanwhile);
             }
             tracing::info!(?by, "unsealed");
@@ -159,12 +167,12 @@ impl Barrier {
         }
         let mut unwanted = Vec::new();
         for peer in self.inner.members.others() {
-            let (barrier, epoch) = (self.clone(), records.epoch);
             if left_out.contains(&peer.id) {
                 self.journal(Entry::new(Act::LeftOut { member: peer.id.clone() }));
                 unwanted.push(peer);
             } else {
-                self.inner.tasks.spawn(async move { barrier.hand_over(peer, epoch, false).await });
+                let barrier = self.clone();
+                self.inner.tasks.spawn(async move { barrier.hand_over(peer, grant, false).await });
             }
         }
         let barrier = self.clone();
@@ -175,17 +183,17 @@ impl Barrier {
     /// Hands the keys to a member, again and again until it has taken or declined them, the time is over, or the cluster is sealed.
     ///
     /// `only_if_open`: the member has asked for the key of a rekey. Retries end early, since the member asks again.
-    pub(crate) async fn hand_over(&self, peer: Arc<Peer>, epoch: u64, only_if_open: bool) {
+    pub(crate) async fn hand_over(&self, peer: Arc<Peer>, grant: Grant, only_if_open: bool) {
         if self.is_left_out(&peer) {
             return tracing::warn!(member = %peer.id, "a holder of a share has left it out: it gets no keys (remove it: conclave operator members remove)");
         }
-        let began = Instant::now();
         let attempts = async {
             // EXPOSE: the key of the keyring goes to a member of the cluster, under mutual TLS that ends there.
             let request = || {
-                let key = self.keys().with_all(|held| (held.epoch <= epoch).then(|| Bytes::copy_from_slice(held.keyring_key.expose())));
-                let age_ms = milliseconds_since(began);
-                key.flatten().map(|keyring_key| peer::HandOverRequest { keyring_key, seal_epoch: epoch, only_if_open, age_ms })
+                let key =
+                    self.keys().with_all(|held| (held.epoch <= grant.epoch).then(|| Bytes::copy_from_slice(held.keyring_key.expose())));
+                let age_ms = milliseconds_since(grant.at);
+                key.flatten().map(|keyring_key| peer::HandOverRequest { keyring_key, seal_epoch: grant.epoch, only_if_open, age_ms })
             };
             while let Some(request) = request() {
                 match self.inner.members.peers.hand_over(Arc::clone(&peer), request).await {
@@ -251,16 +259,22 @@ impl Barrier {
         records.seals.check(&keyring_key).map_err(|_| HandOverError::Wrong)?;
         let cluster = records.seals.cluster_id;
         let keyring = Keyring::open(&keyring_key, cluster, &records.keyring).map_err(|_| HandOverError::Wrong)?;
-        // A seal of one node, or without a quorum, starts no epoch. Keys that were granted before it must not undo it either.
-        if !request.only_if_open && self.was_sealed_on_purpose_within(Duration::from_millis(request.age_ms)) {
-            return Err(HandOverError::Stale);
-        }
-        let take = if request.only_if_open { Keys::replace } else { Keys::open };
-        if take(self.keys(), keyring, keyring_key, cluster, request.seal_epoch) { Ok(()) } else { Err(HandOverError::Stale) }
+        let is_taken = if request.only_if_open {
+            self.keys().replace(keyring, keyring_key, cluster, request.seal_epoch)
+        } else {
+            let at = milliseconds_ago(request.age_ms).ok_or(HandOverError::Stale)?;
+            self.keys().open(keyring, keyring_key, cluster, Grant { epoch: request.seal_epoch, at })
+        };
+        if is_taken { Ok(()) } else { Err(HandOverError::Stale) }
     }
 }
 
-/// The age of a hand-over that began at `began`.
-pub(crate) fn milliseconds_since(began: Instant) -> u64 {
-    u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX)
+/// The age of a moment, for a message: nodes share no clock.
+pub(crate) fn milliseconds_since(moment: Instant) -> u64 {
+    u64::try_from(moment.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The moment whose age a message tells, late by the time that the message took. `None`: it is too long ago for this clock.
+pub(crate) fn milliseconds_ago(age_ms: u64) -> Option<Instant> {
+    Instant::now().checked_sub(Duration::from_millis(age_ms))
 }

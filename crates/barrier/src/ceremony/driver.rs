@@ -16,7 +16,7 @@ use raft::Peer;
 use types::NodeId;
 use uuid::{Builder, Uuid};
 
-use super::{Ceremony, Coordinator, Effect, Event, Progress, Purpose, SplitShare, Splits, Submission};
+use super::{Ceremony, CompleteQuorum, Coordinator, Effect, Event, Progress, Purpose, Report, SplitShare, Splits, Submission};
 use crate::barrier::{Barrier, SealStatus};
 use crate::journal::{Act, Entry, OpenedBy};
 use crate::keyring::KeyringError;
@@ -25,7 +25,7 @@ use crate::proposals::OrderedAct;
 use crate::records::{RecordError, Records};
 use crate::sealing::OrderRefused;
 use crate::seals::{Recognised, Seals, Split, Unrecognised, UnsealError};
-use crate::unseal::LOOK_PAUSE;
+use crate::unseal::{LOOK_PAUSE, milliseconds_ago, milliseconds_since};
 
 /// Shares in one submission, at most.
 const SUBMITTED_SHARES_MAX: usize = 2 * crypto::shamir::SHARES_MAX as usize;
@@ -188,6 +188,7 @@ fn submit_request(purpose: Purpose, submission: Submission, migrate: bool, again
         nonce: submission.nonce.map(|nonce| nonce.to_string()).unwrap_or_default(),
         again,
         without: submission.left_out.iter().map(NodeId::to_string).collect(),
+        age_ms: submission.entered_at.map_or(0, milliseconds_since),
     }
 }
 
@@ -317,8 +318,8 @@ impl Barrier {
                 Effect::ReportOutdated(number) => return Err(ShareError::OtherSplit { number, holder: String::new() }),
                 Effect::ReportNoCoordinator => return Err(not_handed_on(purpose)),
                 Effect::Submit(submission) => outcome.submission = Some(submission),
-                Effect::Open { split, shares, left_out } => {
-                    outcome.root = self.open_with(purpose, records, &split, &shares, &left_out, migrate)?;
+                Effect::Open(quorum) => {
+                    outcome.root = self.open_with(purpose, records, &quorum, migrate)?;
                     open = purpose == Purpose::Unseal;
                 }
             }
@@ -424,19 +425,17 @@ impl Barrier {
         &self,
         purpose: Purpose,
         records: &Records,
-        split: &str,
-        shares: &[Share],
-        left_out: &BTreeSet<NodeId>,
+        quorum: &CompleteQuorum,
         migrate: bool,
     ) -> Result<Option<RootKey>, ShareError> {
         // Other seals may have been applied since these were read.
-        let is_of = |known: &Split| records.seals.id_of(*known) == Some(split);
+        let is_of = |known: &Split| records.seals.id_of(*known) == Some(&quorum.split);
         let split = [Split::InForce, Split::Next].into_iter().find(is_of).ok_or(ShareError::ResetMeanwhile)?;
-        let opened = records.seals.open(split, shares)?;
+        let opened = records.seals.open(split, &quorum.shares)?;
         if let Purpose::Operation(act, _) = purpose {
             return Ok(if act == peer::purpose::Act::Verify { opened.next_root } else { Some(opened.root) });
         }
-        self.open_by(&opened.root, records, OpenedBy::Shares, left_out)?;
+        self.open_by(&opened.root, records, OpenedBy::Shares, quorum.entered_at, &quorum.left_out)?;
         let barrier = self.clone();
         self.inner.tasks.spawn(async move {
             if migrate && let Err(error) = barrier.migrate(&opened.root).await {
@@ -530,8 +529,9 @@ impl Barrier {
         let shares = request.shares.iter().take(SUBMITTED_SHARES_MAX).map(recognised).collect::<Result<Vec<_>, ShareError>>()?;
         let left_out = request.without.iter().take(SUBMITTED_SHARES_MAX).filter_map(|id| NodeId::parse(id).ok()).collect();
         let nonce = nonce_of(&request.nonce).unwrap_or_else(|| self.draw_nonce());
+        let entered_at = milliseconds_ago(request.age_ms).ok_or(ShareError::SealedMeanwhile)?;
         self.feed(Event::SealsRead(Splits::of(&records.seals, records.seals_revision)));
-        let effects = self.feed(Event::SharesReported { purpose, shares, left_out, nonce, is_again: request.again });
+        let effects = self.feed(Event::SharesReported(Report { purpose, shares, left_out, nonce, is_again: request.again, entered_at }));
         let outcome = self.carry_out(purpose, &records, effects, request.migrate)?;
         // EXPOSE: the root key goes to the member that acts on it, under mutual TLS that ends there.
         let root_key = outcome.root.map(|root| Bytes::copy_from_slice(root.expose())).unwrap_or_default();

@@ -45,6 +45,7 @@ fn duplicate(ceremony: &Ceremony) -> Ceremony {
         purpose: collected.purpose,
         shares: collected.shares.iter().map(|(key, share)| (key.clone(), copy(share))).collect(),
         nonces: collected.nonces.clone(),
+        entered_at: collected.entered_at,
         lent_until: collected.lent_until,
     };
     let newest = |newest: &Newest| Newest { share: newest.share.clone(), left_out: newest.left_out.clone() };
@@ -156,8 +157,13 @@ impl World {
 
     fn duplicate(&self) -> World {
         let call = self.call.as_ref().map(|call| match call {
-            Call::Request { purpose, submission: Submission { shares, left_out, nonce }, is_again, epoch } => {
-                let submission = Submission { shares: shares.iter().map(copy).collect(), left_out: left_out.clone(), nonce: *nonce };
+            Call::Request { purpose, submission: Submission { shares, left_out, nonce, entered_at }, is_again, epoch } => {
+                let submission = Submission {
+                    shares: shares.iter().map(copy).collect(),
+                    left_out: left_out.clone(),
+                    nonce: *nonce,
+                    entered_at: *entered_at,
+                };
                 Call::Request { purpose: *purpose, submission, is_again: *is_again, epoch: *epoch }
             }
             Call::Answer { purpose, submitted, nonce, is_reset } => {
@@ -245,7 +251,7 @@ impl World {
                     assert!(at == FOLLOWER && self.call.is_none());
                     self.call = Some(Call::Request { purpose, submission, is_again, epoch: self.epochs[at] });
                 }
-                Effect::Open { shares, .. } => self.open(purpose, &shares),
+                Effect::Open(quorum) => self.open(purpose, &quorum.shares),
                 Effect::ReportRepeated(_) | Effect::ReportEnded => {}
                 Effect::ReportOutdated(_) | Effect::ReportNoCoordinator => panic!("it was recognised, and there is a coordinator"),
             }
@@ -268,7 +274,7 @@ impl World {
             Call::Request { epoch, .. } if epoch < self.epochs[COORDINATOR] => self.history.push("sealed since: refused".to_owned()),
             Call::Request { purpose, submission, is_again, .. } => {
                 self.history.push(format!("the coordinator gets shares for {purpose:?}"));
-                let Submission { shares, left_out, nonce } = submission;
+                let Submission { shares, left_out, nonce, entered_at } = submission;
                 let here = self.nodes[COORDINATOR].splits.clone().unwrap();
                 let shares: Vec<_> = shares.into_iter().map(|share| SplitShare { split: identify(&share).0.to_owned(), share }).collect();
                 // The coordinator refuses shares that it does not recognise.
@@ -276,11 +282,12 @@ impl World {
                     return;
                 }
                 let fresh = self.draw_nonce();
-                let event = Event::SharesReported { purpose, shares, left_out, nonce: nonce.unwrap_or(fresh), is_again };
+                let (nonce_there, entered_at) = (nonce.unwrap_or(fresh), entered_at.unwrap_or(self.now));
+                let event = Event::SharesReported(Report { purpose, shares, left_out, nonce: nonce_there, is_again, entered_at });
                 let mut is_reset = false;
                 for effect in self.nodes[COORDINATOR].step(event, self.now) {
                     match effect {
-                        Effect::Open { shares, .. } => self.open(purpose, &shares),
+                        Effect::Open(quorum) => self.open(purpose, &quorum.shares),
                         Effect::ReportEnded => is_reset = purpose == Purpose::Unseal,
                         Effect::ReportRepeated(_) => {}
                         Effect::Submit(_) | Effect::ReportOutdated(_) | Effect::ReportNoCoordinator => {
@@ -549,7 +556,7 @@ fn shares_of_different_purposes_splits_and_attempts_never_meet() {
     assert!(ceremony.step(entered(LATER_REKEY, 3, &[], 0, here), now).is_empty(), "one share for each attempt is no quorum");
     assert_eq!([REKEY, LATER_REKEY].map(|purpose| ceremony.progress(purpose).numbers), [[2], [3]]);
     let effects = ceremony.step(of_next_split(3), now);
-    let [Effect::Open { split, shares, .. }] = effects.as_slice() else { panic!("a quorum of the next split has come") };
+    let [Effect::Open(CompleteQuorum { split, shares, .. })] = effects.as_slice() else { panic!("a quorum of the next split has come") };
     assert_eq!((split.as_str(), shares.iter().map(identify).collect::<Vec<_>>()), ("new", vec![("new", 2), ("new", 3)]));
     assert_eq!(ceremony.progress(Purpose::Unseal).numbers, [] as [u8; 0], "what was left over is thrown away");
 }
@@ -576,10 +583,10 @@ fn a_quorum_that_a_lost_caller_was_given_is_lent_again() {
     let (mut ceremony, now) = ceremony();
     let here = Coordinator::Here;
     assert!(ceremony.step(entered(REKEY, 1, &[], 0, here), now).is_empty());
-    assert!(matches!(ceremony.step(entered(REKEY, 2, &[], 0, here), now).as_slice(), [Effect::Open { .. }]));
+    assert!(matches!(ceremony.step(entered(REKEY, 2, &[], 0, here), now).as_slice(), [Effect::Open(_)]));
     let waits = || Event::CallerWaits { purpose: REKEY, coordinator: here };
     assert!(ceremony.step(waits(), now).is_empty(), "two at once would act twice");
-    assert!(matches!(ceremony.step(waits(), now + LENT_MAX).as_slice(), [Effect::Open { .. }]));
+    assert!(matches!(ceremony.step(waits(), now + LENT_MAX).as_slice(), [Effect::Open(_)]));
     ceremony.step(Event::Ended { purpose: REKEY }, now);
     assert!(matches!(ceremony.step(entered(REKEY, 3, &[], 0, here), now).as_slice(), [Effect::ReportEnded]));
 }

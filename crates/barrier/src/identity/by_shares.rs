@@ -22,7 +22,7 @@ use crate::ceremony::driver::ShareError;
 use crate::journal::{Act, Entry, OpenedBy};
 use crate::records::RecordError;
 use crate::seals::{Seals, Split};
-use crate::unseal::HandOverError;
+use crate::unseal::{HandOverError, milliseconds_since};
 
 /// For how long a node that has joined waits for the cluster's records, to open itself by the shares that were entered.
 const OPEN_MAX: Duration = Duration::from_secs(600);
@@ -172,11 +172,12 @@ impl Barrier {
     pub fn open_once_replicated(&self, keys: JoinKeys, seal_epoch: u64) {
         let barrier = self.clone();
         let opening = async move {
-            let deadline = tokio::time::Instant::now() + OPEN_MAX;
-            while tokio::time::Instant::now() < deadline && barrier.is_sealed() {
+            let joined_at = tokio::time::Instant::now();
+            while joined_at.elapsed() < OPEN_MAX && barrier.is_sealed() {
                 // EXPOSE: the key stays in this process.
                 let keyring_key = Bytes::copy_from_slice(keys.keyring_key.expose());
-                match barrier.take_keys(&peer::HandOverRequest { keyring_key, seal_epoch, only_if_open: false, age_ms: 0 }) {
+                let age_ms = milliseconds_since(joined_at);
+                match barrier.take_keys(&peer::HandOverRequest { keyring_key, seal_epoch, only_if_open: false, age_ms }) {
                     Ok(()) => {
                         tracing::info!("unsealed by the shares with which this node has joined");
                         return barrier.journal(Entry::new(Act::Opened { by: OpenedBy::Shares }));

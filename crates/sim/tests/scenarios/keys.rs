@@ -452,6 +452,45 @@ fn a_ceremony_does_not_open_a_node_that_was_sealed_after_it() {
 }
 
 #[test]
+fn shares_that_are_submitted_again_do_not_open_a_node_that_was_sealed_since() {
+    with_cluster(28, async |cluster| {
+        let [away, other, leader] = roles(cluster);
+        let shares = cluster.shares();
+        barrier(cluster, away).seal_this_node("a test").await;
+        for text in &shares[..2] {
+            barrier(cluster, away).enter_share(share(text), false).await.unwrap();
+        }
+        // The last share is kept where it was entered.
+        cut_off(cluster, away);
+        assert!(barrier(cluster, away).enter_share(share(&shares[2]), false).await.is_err());
+        sleep(Duration::from_secs(5)).await;
+        barrier(cluster, other).seal_this_node("a test").await;
+        sleep(Duration::from_secs(1)).await;
+        cluster.network.heal();
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!([away, other, leader].map(|at| barrier(cluster, at).is_sealed()), [false, true, false]);
+        open_with(cluster, &shares, 3).await;
+    });
+}
+
+#[test]
+fn an_open_node_counts_the_last_share_while_the_sealed_member_is_silent() {
+    with_cluster(29, async |cluster| {
+        let [away, other, _] = roles(cluster);
+        let shares = cluster.shares();
+        barrier(cluster, away).seal_this_node("a test").await;
+        for text in &shares[..2] {
+            barrier(cluster, other).enter_share(share(text), false).await.unwrap();
+        }
+        cut_off(cluster, away);
+        barrier(cluster, other).enter_share(share(&shares[2]), false).await.unwrap();
+        cluster.network.heal();
+        sleep(Duration::from_secs(10)).await;
+        assert!(!barrier(cluster, away).is_sealed());
+    });
+}
+
+#[test]
 fn a_sealed_node_tells_a_member_that_asks_for_the_key_of_a_rekey_that_it_has_none() {
     with_cluster(25, async |cluster| {
         barrier(cluster, 0).seal_this_node("a test").await;

@@ -67,6 +67,23 @@ fn nodes_unseal_themselves_once_their_device_answers() {
     });
 }
 
+#[test]
+fn a_device_that_answers_late_does_not_open_a_node_that_was_sealed_meanwhile() {
+    with_device(11, async |cluster, device| {
+        let barrier = |cluster: &Cluster, at: usize| cluster.nodes[at].life().expect("it runs").barrier.clone();
+        // So that the restarted node is not offered the keys of the init.
+        sleep(MAX).await;
+        device.set(DeviceState::IsAway);
+        cluster.crash(0).await.expect("it ran");
+        cluster.restart(0).await.expect("it starts");
+        sleep(A_WHILE).await;
+        barrier(cluster, 1).seal_this_node("a test").await;
+        device.set(DeviceState::Works);
+        sleep(MAX).await;
+        assert_eq!([0, 1, 2].map(|at| barrier(cluster, at).is_sealed()), [false, true, false]);
+    });
+}
+
 /// Its PIN may have been wrong, and an operator has corrected it. Nobody restarts the nodes for that.
 #[test]
 fn a_device_that_refuses_is_asked_once_a_minute_and_opens_the_nodes_when_it_is_repaired() {
