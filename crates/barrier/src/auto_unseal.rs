@@ -36,7 +36,7 @@ impl Barrier {
         let (mut first_attempt, mut pause, mut refusing) = (None, RETRY_PAUSE_MIN, Vec::new());
         while !seals.is_empty() {
             let Some(records) = self.newest_records().await else { return };
-            // A seal that comes while the seals do not answer is later than this.
+            // The grant dates from the first attempt, so a node that an operator seals during the retries stays sealed.
             let grant = *first_attempt.get_or_insert_with(|| Grant::now(records.epoch));
             if grant.epoch < records.epoch {
                 return tracing::warn!(

@@ -128,7 +128,8 @@ pub struct SealStatus {
     pub nonce: String,
     /// `None` before init.
     pub cluster: Option<(ClusterId, String)>,
-    /// Told only in the answer to a share that was entered while this node is open: the other members that are sealed.
+    /// Told only in the answer to a share that was entered while this node is open: the other members that are sealed, or that the share may be
+    /// for and that do not answer.
     pub sealed_members: Vec<NodeId>,
 }
 

@@ -123,8 +123,8 @@ pub(crate) enum Event {
     Reset { nonce: Option<Uuid> },
     /// An attempt at a key operation has come to its end: it was done or cancelled, or asks for other shares.
     Ended { purpose: Purpose },
-    /// The members are open, by these shares or otherwise.
-    Unsealed,
+    /// Keys that were granted at this time go to the members. Shares that were entered later are kept: they may be for a member that declines those keys.
+    Unsealed { granted_at: Instant },
     /// What this node sees of the members, itself among them.
     MembersSeen { is_any_sealed: bool, is_any_silent: bool },
     /// The cluster or this node was sealed.
@@ -247,7 +247,11 @@ impl Ceremony {
                     self.remember_ended(nonce);
                 }
             }
-            Event::Unsealed => self.discard(Purpose::Unseal),
+            Event::Unsealed { granted_at } => {
+                if self.of(Purpose::Unseal).is_none_or(|collected| collected.entered_at <= granted_at) {
+                    self.discard(Purpose::Unseal);
+                }
+            }
             Event::MembersSeen { is_any_sealed, is_any_silent } => self.see_members(is_any_sealed, is_any_silent, now),
             Event::Sealed => {
                 self.collected.clear();

@@ -44,12 +44,12 @@ struct State {
     unfinished: bool,
 }
 
-/// When keys were granted. A seal that came later makes them void.
+/// When keys were granted. They do not open a node that was sealed after that.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grant {
     /// The seal epoch at that time.
     pub(crate) epoch: u64,
-    /// When the last share was entered, or when a seal or a member was asked.
+    /// When the last share was entered, or when an HSM, a static key or a member was first asked.
     pub(crate) at: Instant,
 }
 

@@ -100,17 +100,28 @@ impl Barrier {
         self.inner.tasks.spawn(async move { barrier.judge_order(&from, wanted, &signature).await }).await.unwrap_or(false)
     }
 
-    async fn judge_order(&self, from: &NodeId, wanted: OrderedAct, signature: &[u8]) -> bool {
+    /// As [`Barrier::is_ordered`], by the keys that this node knows now. Asks nobody, and journals no refusal.
+    pub(crate) fn is_ordered_by_known_keys(&self, from: &NodeId, wanted: OrderedAct, signature: &[u8]) -> bool {
         let order = Barrier::order(from, &self.inner.members.facts.node_id, wanted);
-        let is_signed = |table: &dyn TableView| match ProofKey::of_table(table) {
+        self.inner.raft.local().is_ok_and(|table| self.is_signed(&*table, &order, signature))
+    }
+
+    /// Whether `order` was signed with the cluster's keys, as `table` has them.
+    fn is_signed(&self, table: &dyn TableView, order: &peer::Order, signature: &[u8]) -> bool {
+        match ProofKey::of_table(table) {
             Ok(Some((record, _))) => {
                 // The sender may still be waiting for the key of a rekey, and have signed with the one before.
-                crypto::signature::verify(&record.public_key, &order_message(&order), signature)
-                    || self.with_keyring(|keyring| keyring.check_order(&order, signature, self.inner.clock.now())) == Some(true)
+                crypto::signature::verify(&record.public_key, &order_message(order), signature)
+                    || self.with_keyring(|keyring| keyring.check_order(order, signature, self.inner.clock.now())) == Some(true)
             }
             Ok(None) => true,
             Err(_) => false,
-        };
+        }
+    }
+
+    async fn judge_order(&self, from: &NodeId, wanted: OrderedAct, signature: &[u8]) -> bool {
+        let order = Barrier::order(from, &self.inner.members.facts.node_id, wanted);
+        let is_signed = |table: &dyn TableView| self.is_signed(table, &order, signature);
         if self.inner.raft.local().is_ok_and(|table| is_signed(&*table)) {
             return true;
         }

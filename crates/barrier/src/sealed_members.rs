@@ -20,18 +20,25 @@ const OPEN_PAUSE: Duration = Duration::from_millis(20);
 /// What the other members say.
 struct Said {
     sealed: Vec<NodeId>,
-    /// One of them does not answer.
-    is_silent: bool,
+    /// Those that do not answer.
+    silent: Vec<NodeId>,
+}
+
+impl Said {
+    /// The sealed members, and those of `awaited` that do not answer.
+    fn not_open(self, awaited: &[NodeId]) -> Vec<NodeId> {
+        self.sealed.into_iter().chain(self.silent.into_iter().filter(|id| awaited.contains(id))).collect()
+    }
 }
 
 impl Barrier {
-    /// A share at a node that is open: it counts towards opening the members that are sealed. When there is none, nothing is taken.
+    /// A share at a node that is open: it counts towards opening the members that are sealed. When there is none, it begins no ceremony.
     pub(crate) async fn enter_share_while_open(&self, share: Share, options: &UnsealOptions) -> Result<SealStatus, ShareError> {
         let records = self.records_for_share().await?;
-        let Said { sealed, is_silent } = self.sealed_members().await;
+        let Said { sealed, silent } = self.sealed_members().await;
         // The member for which a ceremony was begun may not answer just now.
-        let is_needed = !sealed.is_empty() || (is_silent && !self.progress().await.shares.is_empty());
-        if !is_needed {
+        let awaited = if sealed.is_empty() && !silent.is_empty() && !self.progress().await.shares.is_empty() { silent } else { sealed };
+        if awaited.is_empty() {
             return Ok(self.status().await?);
         }
         let progress = match self.enter(Purpose::Unseal, share, options).await {
@@ -41,10 +48,10 @@ impl Barrier {
             Err(error) => return Err(error),
         };
         let sealed_members = if progress.open {
-            self.feed(Event::Unsealed);
-            self.still_sealed().await
+            self.feed(Event::Unsealed { granted_at: Instant::now() });
+            self.still_sealed(&awaited).await
         } else {
-            self.sealed_members().await.sealed
+            self.sealed_members().await.not_open(&awaited)
         };
         let mut status = self.status().await?;
         if !progress.open {
@@ -54,22 +61,22 @@ impl Barrier {
     }
 
     async fn sealed_members(&self) -> Said {
-        let mut said = Said { sealed: Vec::new(), is_silent: false };
+        let mut said = Said { sealed: Vec::new(), silent: Vec::new() };
         for (info, answer) in self.members().await {
             match answer {
                 Some(status) if status.sealed && info.id != self.inner.members.facts.node_id => said.sealed.push(info.id),
                 Some(_) => {}
-                None => said.is_silent = true,
+                None => said.silent.push(info.id),
             }
         }
         said
     }
 
     /// The keys are on their way to the sealed members: who of them has not taken them in time.
-    async fn still_sealed(&self) -> Vec<NodeId> {
+    async fn still_sealed(&self, awaited: &[NodeId]) -> Vec<NodeId> {
         let deadline = Instant::now() + OPEN_MAX;
         loop {
-            let sealed = self.sealed_members().await.sealed;
+            let sealed = self.sealed_members().await.not_open(awaited);
             if sealed.is_empty() || Instant::now() >= deadline {
                 return sealed;
             }
@@ -87,8 +94,8 @@ impl Barrier {
             self.feed(Event::MembersSeen { is_any_sealed: true, is_any_silent: false });
             return;
         }
-        let Said { sealed, is_silent } = self.sealed_members().await;
-        self.feed(Event::MembersSeen { is_any_sealed: !sealed.is_empty(), is_any_silent: is_silent });
+        let Said { sealed, silent } = self.sealed_members().await;
+        self.feed(Event::MembersSeen { is_any_sealed: !sealed.is_empty(), is_any_silent: !silent.is_empty() });
         if !has_shares() {
             tracing::info!("no member is sealed that the entered shares could open: they are thrown away");
         }

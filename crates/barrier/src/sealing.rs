@@ -173,8 +173,16 @@ impl Barrier {
     /// It did not show that it was open when somebody asked for that.
     pub async fn peer_seal(&self, caller: &NodeId, request: &peer::SealRequest) -> Result<peer::MemberStatus, OrderRefused> {
         let is_outdated = || matches!(self.records_here(), Ok(Some(records)) if records.epoch > request.seal_epoch);
+        if is_outdated() {
+            return Ok(self.peer_status());
+        }
+        // A node with nothing to wipe confirms at once: it may be too far behind to judge the order.
         let has_nothing_to_wipe = self.keys().with(|_| ()).is_none() && self.ceremony().purposes().is_empty();
-        if is_outdated() || has_nothing_to_wipe {
+        if has_nothing_to_wipe {
+            if self.is_ordered_by_known_keys(caller, OrderedAct::Seal(request.seal_epoch), &request.order) {
+                // Keys may be on their way to it, from its HSM or from a ceremony.
+                self.keys().seal_on_purpose();
+            }
             return Ok(self.peer_status());
         }
         if !self.is_ordered(caller, OrderedAct::Seal(request.seal_epoch), &request.order).await {

@@ -104,7 +104,7 @@ impl Barrier {
     /// Takes a share. At the threshold every sealed node opens. Answers the status after it. With `migrate` the seals become those of the
     /// coordinator's configuration.
     ///
-    /// At an open node it counts towards opening the members that are sealed; when there is none, nothing is taken.
+    /// At an open node it counts towards opening the members that are sealed; when there is none, it begins no ceremony.
     pub async fn enter_share(&self, share: Share, migrate: bool) -> Result<SealStatus, ShareError> {
         self.enter_share_to_unseal(share, &UnsealOptions { migrate, ..UnsealOptions::default() }).await
     }
@@ -242,7 +242,9 @@ impl Barrier {
             let records = self.records_here()?.ok_or(HandOverError::NotYet)?;
             records.seals.check(&keyring_key).map_err(|_| HandOverError::Wrong)?;
         }
-        self.feed(Event::Unsealed);
+        if let Some(granted_at) = milliseconds_ago(request.age_ms) {
+            self.feed(Event::Unsealed { granted_at });
+        }
         Ok(())
     }
 
@@ -269,12 +271,12 @@ impl Barrier {
     }
 }
 
-/// The age of a moment, for a message: nodes share no clock.
+/// Converts a local time to an age for a message, since nodes share no clock.
 pub(crate) fn milliseconds_since(moment: Instant) -> u64 {
     u64::try_from(moment.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The moment whose age a message tells, late by the time that the message took. `None`: it is too long ago for this clock.
+/// Converts an age in a message to a local time, which is too late by the message's transit time. `None`: it is too long ago for this clock.
 pub(crate) fn milliseconds_ago(age_ms: u64) -> Option<Instant> {
     Instant::now().checked_sub(Duration::from_millis(age_ms))
 }

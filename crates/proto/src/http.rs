@@ -110,7 +110,7 @@ pub struct SealStatus {
     /// The seals besides the shares that this node has called: whether each works. Conclave only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub seals: Vec<SealHealth>,
-    /// The other members that are sealed, while this node is open: told only in the answer to a share.
+    /// The other members that are sealed, or that the share may be for and that do not answer. Told only by an open node, in the answer to a share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sealed_members: Vec<String>,
 }

@@ -100,7 +100,7 @@ pub enum ShareError {
     #[error("the other node asks for what this one does not know: run the same version on both")]
     UnknownPurpose,
     /// A seal came in between: the shares that were entered are gone.
-    #[error("the cluster was sealed meanwhile: enter the shares again")]
+    #[error("the cluster or its leader was sealed meanwhile: enter the shares again")]
     SealedMeanwhile,
     /// Somebody has thrown away the shares that had come, and this node did not hear of it.
     #[error("the shares that had come were thrown away meanwhile, and this one with them: enter it again")]

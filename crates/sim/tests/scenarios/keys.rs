@@ -483,7 +483,8 @@ fn an_open_node_counts_the_last_share_while_the_sealed_member_is_silent() {
             barrier(cluster, other).enter_share(share(text), false).await.unwrap();
         }
         cut_off(cluster, away);
-        barrier(cluster, other).enter_share(share(&shares[2]), false).await.unwrap();
+        let status = barrier(cluster, other).enter_share(share(&shares[2]), false).await.unwrap();
+        assert_eq!(status.sealed_members, [cluster.nodes[away].id.clone()]);
         cluster.network.heal();
         sleep(Duration::from_secs(10)).await;
         assert!(!barrier(cluster, away).is_sealed());

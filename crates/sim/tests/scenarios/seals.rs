@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barrier::testing::{DeviceState, MemoryDevice};
-use barrier::{Act, ActError, NewSplit, Seal, Step};
+use barrier::{Act, ActError, Barrier, NewSplit, Seal, Step};
 use crypto::{Quorum, Share, Zeroizing};
 use sim::cluster::Cluster;
 use sim::dice::Dice;
@@ -31,6 +31,10 @@ fn with_device(seed: u64, check: impl AsyncFnOnce(&mut Cluster, &MemoryDevice)) 
         assert_eq!(cluster.witness.violation(), None);
         cluster.stop().await.expect("nothing is left running");
     });
+}
+
+fn barrier(cluster: &Cluster, at: usize) -> Barrier {
+    cluster.nodes[at].life().expect("it runs").barrier.clone()
 }
 
 async fn restart_all(cluster: &mut Cluster) {
@@ -67,20 +71,48 @@ fn nodes_unseal_themselves_once_their_device_answers() {
     });
 }
 
+/// Restarts the first node, which then waits for the device.
+async fn restart_without_device(cluster: &mut Cluster, device: &MemoryDevice) {
+    // So that it is not offered the keys of the init.
+    sleep(MAX).await;
+    device.set(DeviceState::IsAway);
+    cluster.crash(0).await.expect("it ran");
+    cluster.restart(0).await.expect("it starts");
+    sleep(A_WHILE).await;
+}
+
 #[test]
-fn a_device_that_answers_late_does_not_open_a_node_that_was_sealed_meanwhile() {
+fn a_device_that_answers_late_neither_opens_a_node_that_was_sealed_meanwhile_nor_ends_its_ceremony() {
     with_device(11, async |cluster, device| {
-        let barrier = |cluster: &Cluster, at: usize| cluster.nodes[at].life().expect("it runs").barrier.clone();
-        // So that the restarted node is not offered the keys of the init.
-        sleep(MAX).await;
-        device.set(DeviceState::IsAway);
-        cluster.crash(0).await.expect("it ran");
-        cluster.restart(0).await.expect("it starts");
-        sleep(A_WHILE).await;
+        let shares = cluster.shares();
+        restart_without_device(cluster, device).await;
         barrier(cluster, 1).seal_this_node("a test").await;
+        for text in &shares[..2] {
+            barrier(cluster, 2).enter_share(Share::from_bytes(text).unwrap(), false).await.unwrap();
+        }
         device.set(DeviceState::Works);
-        sleep(MAX).await;
+        sleep(A_WHILE).await;
         assert_eq!([0, 1, 2].map(|at| barrier(cluster, at).is_sealed()), [false, true, false]);
+        barrier(cluster, 2).enter_share(Share::from_bytes(&shares[2]).unwrap(), false).await.unwrap();
+        all_open(cluster).await;
+    });
+}
+
+#[test]
+fn a_node_that_waits_for_its_device_obeys_a_seal_that_is_not_in_the_log() {
+    with_device(12, async |cluster, device| {
+        restart_without_device(cluster, device).await;
+        let leader = cluster.leader().expect("an open node leads");
+        let sealer = 3 - leader;
+        // The sealer's requests reach the first node, but nothing reaches the sealer, and so it finds no quorum.
+        for (from, to) in [(sealer, leader), (leader, sealer), (0, sealer)] {
+            cluster.network.cut(&cluster.nodes[from].id, &cluster.nodes[to].id);
+        }
+        sleep(Duration::from_secs(5)).await;
+        barrier(cluster, sealer).seal("a test").await;
+        device.set(DeviceState::Works);
+        sleep(A_WHILE).await;
+        assert_eq!([0, sealer, leader].map(|at| barrier(cluster, at).is_sealed()), [true, true, false]);
     });
 }
 
