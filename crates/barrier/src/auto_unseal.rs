@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use crate::barrier::Barrier;
 use crate::journal::OpenedBy;
-use crate::keys::Grant;
 use crate::records::{self, Records};
 use crate::seals::{Seal, UnsealError, within_limit};
 use crate::unseal::LOOK_PAUSE;
@@ -33,17 +32,17 @@ impl Barrier {
     /// Unseals this node by the first of its seals that returns the root key.
     pub(crate) async fn unseal_by_seals(&self) {
         let mut seals: Vec<Arc<dyn Seal>> = self.inner.opening.seals.usable().cloned().collect();
-        let (mut first_attempt, mut pause, mut refusing) = (None, RETRY_PAUSE_MIN, Vec::new());
+        // A node that an operator seals from now on stays sealed, however long the quorum or the HSM takes to answer.
+        let granted_at = Instant::now();
+        let (mut first_epoch, mut pause, mut refusing) = (None, RETRY_PAUSE_MIN, Vec::new());
         while !seals.is_empty() {
-            let Some(records) = self.newest_records().await else { return };
-            // The grant dates from the first attempt, so a node that an operator seals during the retries stays sealed.
-            let grant = *first_attempt.get_or_insert_with(|| Grant::now(records.epoch));
-            if grant.epoch < records.epoch {
+            let Some(Some(records)) = self.while_sealed(self.newest_records()).await else { return };
+            if *first_epoch.get_or_insert(records.epoch) < records.epoch {
                 return tracing::warn!(
                     "the cluster was sealed while this node waited for its seals: it stays sealed until shares are entered"
                 );
             }
-            let Some(answers) = self.try_seals(&records, grant.at, &seals, &mut refusing).await else { return };
+            let Some(answers) = self.try_seals(&records, granted_at, &seals, &mut refusing).await else { return };
             seals.retain(|seal| answers.iter().any(|id| id == seal.id()));
             let is_refused = seals.iter().all(|seal| refusing.iter().any(|id| id == seal.id()));
             let now = if is_refused { REFUSED_PAUSE } else { pause };
@@ -72,11 +71,7 @@ impl Barrier {
                 }
                 Some(Ok(None)) | None => {}
             }
-            tokio::select! {
-                biased;
-                () = self.inner.stop.cancelled() => return None,
-                () = tokio::time::sleep(LOOK_PAUSE / 5) => {}
-            }
+            tokio::time::sleep(LOOK_PAUSE / 5).await;
         }
     }
 

@@ -251,6 +251,8 @@ impl Ceremony {
                 if self.of(Purpose::Unseal).is_none_or(|collected| collected.entered_at <= granted_at) {
                     self.discard(Purpose::Unseal);
                 }
+                // Later shares are kept only if a member is seen to be still sealed.
+                self.needed = None;
             }
             Event::MembersSeen { is_any_sealed, is_any_silent } => self.see_members(is_any_sealed, is_any_silent, now),
             Event::Sealed => {

@@ -49,7 +49,7 @@ struct State {
 pub(crate) struct Grant {
     /// The seal epoch at that time.
     pub(crate) epoch: u64,
-    /// When the last share was entered, or when an HSM, a static key or a member was first asked.
+    /// When the last share was entered, or when a node began to unseal itself by its configuration or its peers.
     pub(crate) at: Instant,
 }
 

@@ -14,6 +14,7 @@ use crypto::SecretBytes;
 use prost::Message;
 use proto::{peer, stored};
 use raft::KeyPin;
+use tokio::time::Instant;
 use types::{NodeId, Revision, Timestamp};
 
 use crate::barrier::{Barrier, CommitError};
@@ -22,7 +23,7 @@ use crate::name::Name;
 use crate::peers::PeerCallError;
 use crate::plan::Plan;
 use crate::rotation::commit_error;
-use crate::unseal::{KeyRefusal, milliseconds_since};
+use crate::unseal::{HandOverError, KeyRefusal, milliseconds_since};
 use crate::view::{View, ViewError};
 
 /// The shortest [`PeerUnseal::within`]: nodes write down that they are open four times as often.
@@ -119,7 +120,7 @@ fn bytes_of(key: Option<KeyPin>) -> Vec<u8> {
 enum Asked {
     /// One of them gave the keys.
     Opened,
-    /// All of them refused; why the last did.
+    /// All of them refused, or this node was sealed meanwhile: the last reason.
     Refused(String),
     /// Somebody could not answer yet.
     NotYet,
@@ -205,11 +206,11 @@ impl Barrier {
     /// After a start: asks the open peers for the keys, until one gives them, all refuse, or the time to rejoin is over.
     pub(crate) async fn unseal_by_peers(&self) {
         let Some(limits) = self.inner.opening.rejoin else { return };
-        let deadline = tokio::time::Instant::now() + limits.within;
+        let began = Instant::now();
         let mut pause = RETRY_PAUSE;
         let mut open = self.watch_open();
-        while self.is_sealed() && tokio::time::Instant::now() < deadline {
-            match self.ask_each_peer().await {
+        while self.is_sealed() && began.elapsed() < limits.within {
+            match self.ask_each_peer(began).await {
                 Asked::Opened => return,
                 Asked::Refused(why) => {
                     return tracing::warn!(why, "the peers do not open this node: it stays sealed until shares are entered");
@@ -225,7 +226,8 @@ impl Barrier {
         }
     }
 
-    async fn ask_each_peer(&self) -> Asked {
+    /// Takes no keys if an operator has sealed this node since `began`.
+    async fn ask_each_peer(&self, began: Instant) -> Asked {
         // Only a replica that has come as far as the others can use the keys, and each grant counts.
         let is_initialized = match self.inner.raft.read().await {
             Ok(table) => matches!(crate::records::read(&*table), Ok(Some(_))),
@@ -240,14 +242,13 @@ impl Barrier {
             if !self.is_sealed() {
                 return Asked::Opened;
             }
-            let asked = tokio::time::Instant::now();
             match self.inner.members.peers.keyring_key(Arc::clone(&peer), peer::KeyringKeyRequest::default()).await {
                 Ok(given) => {
                     let handed = peer::HandOverRequest {
                         keyring_key: given.keyring_key,
                         seal_epoch: given.seal_epoch,
                         only_if_open: false,
-                        age_ms: milliseconds_since(asked),
+                        age_ms: milliseconds_since(began),
                     };
                     match self.take_keys(&handed) {
                         Ok(()) => {
@@ -255,6 +256,8 @@ impl Barrier {
                             self.journal(Entry::new(Act::Rejoined { from: peer.id.clone() }));
                             return Asked::Opened;
                         }
+                        // Each further ask would use up a grant.
+                        Err(error @ HandOverError::Stale) => return Asked::Refused(error.to_string()),
                         Err(error) => tracing::warn!(from = %peer.id, %error, "take the keys that a peer gave (rejoin)"),
                     }
                     somebody_may = true;

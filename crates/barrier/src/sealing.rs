@@ -176,16 +176,14 @@ impl Barrier {
         if is_outdated() {
             return Ok(self.peer_status());
         }
-        // A node with nothing to wipe confirms at once: it may be too far behind to judge the order.
+        let order = OrderedAct::Seal(request.seal_epoch);
         let has_nothing_to_wipe = self.keys().with(|_| ()).is_none() && self.ceremony().purposes().is_empty();
         if has_nothing_to_wipe {
-            if self.is_ordered_by_known_keys(caller, OrderedAct::Seal(request.seal_epoch), &request.order) {
-                // Keys may be on their way to it, from its HSM or from a ceremony.
-                self.keys().seal_on_purpose();
+            // It may be too far behind to judge the order, so it refuses none. A genuine one still counts: keys may be on their way to it.
+            if !self.is_ordered_by_known_keys(caller, order, &request.order) {
+                return Ok(self.peer_status());
             }
-            return Ok(self.peer_status());
-        }
-        if !self.is_ordered(caller, OrderedAct::Seal(request.seal_epoch), &request.order).await {
+        } else if !self.is_ordered(caller, order, &request.order).await {
             return Err(OrderRefused);
         }
         // Check again: the node may have applied a later seal while it verified the order.

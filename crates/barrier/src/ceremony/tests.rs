@@ -609,6 +609,17 @@ fn shares_that_no_member_needs_are_kept_only_while_one_may_come_back() {
 }
 
 #[test]
+fn shares_that_are_newer_than_a_grant_are_kept_only_for_a_member_that_stays_sealed() {
+    for (grant_age_ms, is_any_sealed, is_kept) in [(0, true, false), (1, true, true), (1, false, false)] {
+        let (mut ceremony, now) = ceremony();
+        ceremony.step(entered(Purpose::Unseal, 1, &[], 1, Coordinator::Here), now);
+        ceremony.step(Event::Unsealed { granted_at: now - Duration::from_millis(grant_age_ms) }, now);
+        ceremony.step(Event::MembersSeen { is_any_sealed, is_any_silent: true }, now);
+        assert_eq!(!ceremony.purposes().is_empty(), is_kept, "a grant {grant_age_ms} ms older, a sealed member: {is_any_sealed}");
+    }
+}
+
+#[test]
 fn what_a_node_remembers_has_a_limit_and_outlives_a_seal() {
     let (mut ceremony, now) = ceremony();
     for nonce in 0..=ENDED_MAX as u128 {

@@ -116,6 +116,21 @@ fn a_node_that_waits_for_its_device_obeys_a_seal_that_is_not_in_the_log() {
     });
 }
 
+#[test]
+fn a_node_that_waits_for_a_quorum_after_its_start_obeys_a_seal() {
+    with_device(13, async |cluster, _| {
+        sleep(MAX).await;
+        cluster.crash(2).await.expect("it ran");
+        cluster.crash(0).await.expect("it ran");
+        cluster.network.cut(&cluster.nodes[0].id, &cluster.nodes[1].id);
+        cluster.restart(0).await.expect("it starts");
+        sleep(Duration::from_secs(2)).await;
+        barrier(cluster, 1).seal("a test").await;
+        sleep(A_WHILE).await;
+        assert!(barrier(cluster, 0).is_sealed());
+    });
+}
+
 /// Its PIN may have been wrong, and an operator has corrected it. Nobody restarts the nodes for that.
 #[test]
 fn a_device_that_refuses_is_asked_once_a_minute_and_opens_the_nodes_when_it_is_repaired() {
