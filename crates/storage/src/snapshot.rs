@@ -291,7 +291,7 @@ impl SnapshotStore {
 
     /// Begins to take in a snapshot of at most `bytes_max` bytes.
     pub fn receive(&self, bytes_max: u64) -> Result<Receiver, SnapshotError> {
-        Ok(Receiver { temporary: self.temporary()?, bytes_max, sha: Sha256::new(), tail: Vec::new() })
+        Ok(Receiver { temporary: self.temporary()?, bytes_max, sha: Sha256::new(), pending: Vec::new() })
     }
 
     /// Keeps a received snapshot in the place of the older one: durable on return. One kept already stays as it is.
@@ -540,42 +540,47 @@ impl<S: Sink> Writer<S> {
 pub struct Receiver {
     temporary: Temporary,
     bytes_max: u64,
-    /// Over all that has come but `tail`.
+    /// Over all that is in the file.
     sha: Sha256,
-    /// The last [`SHA_BYTES`] that have come: in the end, the trailer's SHA-256.
-    tail: Vec<u8>,
+    /// What has come and is not in the file yet. It holds at least the last [`SHA_BYTES`], which may be the trailer's SHA-256.
+    pending: Vec<u8>,
 }
 
 impl Receiver {
     /// How many bytes have come so far: where the next piece belongs.
     pub fn received(&self) -> u64 {
-        self.temporary.written
+        self.temporary.written + self.pending.len() as u64
     }
 
-    /// Appends the next piece.
+    /// Appends the next piece. Small pieces are buffered, so a later call may report that the disk is full. After an error, drop the receiver.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
-        if chunk.len() as u64 > self.bytes_max - self.temporary.written {
+        if chunk.len() as u64 > self.bytes_max - self.received() {
             return Err(SnapshotError::TooLong { bytes_max: self.bytes_max });
         }
-        self.temporary.append(chunk, &[])?;
-        let (front, back) = chunk.split_at(chunk.len().saturating_sub(SHA_BYTES));
-        let passed = (self.tail.len() + back.len()).saturating_sub(SHA_BYTES);
-        self.sha.update(self.tail.drain(..passed).as_slice());
-        self.sha.update(front);
-        self.tail.extend_from_slice(back);
-        Ok(())
+        self.pending.extend_from_slice(chunk);
+        if self.pending.len() >= BUFFER_BYTES { self.write_pending() } else { Ok(()) }
+    }
+
+    /// Writes and hashes all that is pending, except the last [`SHA_BYTES`].
+    fn write_pending(&mut self) -> Result<(), SnapshotError> {
+        let count = self.pending.len().saturating_sub(SHA_BYTES);
+        let bytes = self.pending.drain(..count);
+        self.sha.update(bytes.as_slice());
+        self.temporary.append(bytes.as_slice(), &[])
     }
 
     /// The SHA-256 of all that has come.
     pub(crate) fn sha256(&self) -> [u8; SHA_BYTES] {
         let mut whole = self.sha.clone();
-        whole.update(&self.tail);
+        whole.update(&self.pending);
         whole.finish()
     }
 
     /// Syncs and verifies all of it. It replaces nothing until [`SnapshotStore::keep`].
-    pub fn finish(self) -> Result<SnapshotReader, SnapshotError> {
-        let Receiver { temporary, sha, .. } = self;
+    pub fn finish(mut self) -> Result<SnapshotReader, SnapshotError> {
+        self.write_pending()?;
+        let Receiver { mut temporary, sha, pending, .. } = self;
+        temporary.append(&pending, &[])?;
         temporary.file.sync_data().map_err(|source| temporary.io(source))?;
         let reader = SnapshotReader::verify(Arc::clone(&temporary.file), temporary.path.clone(), Pass::Received { sha: sha.finish() })?;
         Ok(SnapshotReader { temporary: Some(temporary), ..reader })

@@ -159,6 +159,21 @@ fn every_flipped_byte_of_what_is_received_is_refused_in_whatever_pieces() {
 }
 
 #[test]
+fn a_snapshot_longer_than_the_buffer_is_received_in_whatever_pieces() {
+    let table = MemoryTable::new();
+    let value = "v".repeat(BUFFER_BYTES);
+    table.apply(&[batch(0, &[], &[("a", Some(&value)), ("b", Some(&value))])]).unwrap();
+    let (content, store) = (content_of(&table), open(&MemoryDisk::new()));
+    for piece in [4096, BUFFER_BYTES - SHA_BYTES, BUFFER_BYTES - 1, BUFFER_BYTES, content.len() - 1, content.len()] {
+        let mut receiver = store.receive(content.len() as u64).unwrap();
+        content.chunks(piece).for_each(|chunk| receiver.write(chunk).unwrap());
+        assert_eq!((receiver.received(), receiver.sha256()), (content.len() as u64, crypto::digest::sha256(&content)), "{piece}");
+        assert!(matches!(receiver.write(&[0]), Err(SnapshotError::TooLong { .. })), "{piece}");
+        assert_eq!(*receiver.finish().unwrap().applied(), table.applied(), "{piece}");
+    }
+}
+
+#[test]
 fn records_end_with_an_error_when_the_file_has_changed_since_it_was_verified() {
     let disk = MemoryDisk::new();
     let store = open(&disk);
