@@ -143,7 +143,7 @@ impl Barrier {
         true
     }
 
-    /// Reports when a seal stops answering, while there is time to repair it: an unsealed node does not need its seals until it restarts.
+    /// Reports when a seal stops answering, while there is time to repair it: an unsealed node seldom needs its seals before it restarts.
     pub(crate) async fn watch_seals(&self) {
         let checks = self.inner.opening.seals.usable().map(|seal| self.watch_health(&**seal));
         tokio::select! {

@@ -1,6 +1,6 @@
 //! How an open node gets the key of a keyring that another node has rekeyed: the side that asks, and the side that answers (ADR 55).
 //!
-//! Always: a node that does not get the key in time seals itself. A member gets the key only if it proves that it is open.
+//! Always: a node seals itself unless a member or one of its seals gives it the key in time. A member gets the key only if it proves that it is open.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,22 +9,41 @@ use std::time::Duration;
 use bytes::Bytes;
 use crypto::constant_time_eq;
 use crypto::rng::generate_bytes;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use proto::peer;
 use raft::Peer;
 use types::NodeId;
 
 use crate::barrier::Barrier;
 use crate::journal::{Act, Entry};
-use crate::keyring::Keyring;
+use crate::keyring::{Keyring, KeyringError};
 use crate::keys::Grant;
 use crate::peers::PeerCallError;
+use crate::records::RecordError;
+use crate::seals::{Seal, UnsealError};
 use crate::unseal::{HAND_OVER_PAUSE, KeyRefusal, LOOK_PAUSE};
 
 /// Number of [`LOOK_PAUSE`]s before a node without the key of a rekey seals itself. Together they are longer than a call to a silent member.
 const CATCH_UP_PAUSES_MAX: u32 = 20;
 /// How long it waits before it asks a member again that has refused. That member journals each refusal.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
+/// How long members have to give the key before the node's own seals are asked too. Usually they answer within milliseconds, and no HSM is called.
+const SEALS_DELAY: Duration = Duration::from_secs(1);
+/// Pause before a seal is asked again. An HSM's seal remembers a PIN that was refused, and does not send it again.
+const SEAL_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// Why a seal did not give the key of a rekey.
+#[derive(Debug, thiserror::Error)]
+enum SealKeyError {
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Seal(#[from] UnsealError),
+    #[error(transparent)]
+    Keyring(#[from] KeyringError),
+    #[error("the stored keyring does not follow this node's keyring: has the leader sent an old or forged snapshot?")]
+    NoSuccessor,
+}
 
 /// What members were asked that want the key of the keyring: one challenge for each.
 #[derive(Default)]
@@ -37,7 +56,7 @@ impl Challenges {
 }
 
 impl Barrier {
-    /// Gets the key of a keyring that another node has rekeyed, from any open member.
+    /// Gets the key of a keyring that another node has rekeyed, from any open member or from a seal of this node's configuration.
     ///
     /// If none gives it in time, this node seals itself. Left open, it would look healthy and read no new record.
     pub(crate) async fn catch_up(&self) {
@@ -64,15 +83,17 @@ impl Barrier {
             }
             // If the keys have changed, the node caught up and then missed another rekey: start again.
             if self.with_keyring(Keyring::newest) == missed {
-                tracing::error!("no member has given this node the keys of the last rekey: it is sealed, and has to be unsealed");
-                self.inner.apply_observer.seal_itself("no member has given it the keys of the last rekey");
+                tracing::error!(
+                    "neither a member nor a seal has given this node the keys of the last rekey: it is sealed, and has to be unsealed"
+                );
+                self.inner.apply_observer.seal_itself("it did not get the keys of the last rekey");
             }
         }
     }
 
-    /// Asks each member independently, so that a silent one delays no other. Never returns.
+    /// Asks each member and each seal independently, so that a silent one delays no other. Never returns.
     async fn keep_asking_for_keys(&self) {
-        let ask = async |peer: Arc<Peer>| {
+        let ask_member = async |peer: Arc<Peer>| {
             loop {
                 let pause = match self.ask_member_for_keys(&peer).await {
                     // The keys may be on their way to this node's address.
@@ -89,8 +110,39 @@ impl Barrier {
                 tokio::time::sleep(pause).await;
             }
         };
-        join_all(self.inner.members.others().into_iter().map(ask)).await;
+        let members = self.inner.members.others().into_iter().map(ask_member);
+        let seals = self.inner.opening.seals.usable().map(|seal| self.keep_asking_seal(seal));
+        join(join_all(members), join_all(seals)).await;
         std::future::pending().await
+    }
+
+    async fn keep_asking_seal(&self, seal: &Arc<dyn Seal>) {
+        tokio::time::sleep(SEALS_DELAY).await;
+        loop {
+            let (barrier, seal) = (self.clone(), Arc::clone(seal));
+            let ask = async move {
+                if let Err(error) = barrier.ask_seal_for_keys(&*seal).await {
+                    tracing::warn!(%error, kind = seal.kind(), id = seal.id(), "ask a seal for the keys of the last rekey");
+                }
+            };
+            // In a task, so that the seal learns of a refused PIN even if a member gives the key first.
+            _ = self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(ask)).await;
+            tokio::time::sleep(SEAL_RETRY_PAUSE).await;
+        }
+    }
+
+    /// Unlike an auto-unseal, this opens no sealed node: neither this one nor another member.
+    async fn ask_seal_for_keys(&self, seal: &dyn Seal) -> Result<(), SealKeyError> {
+        let Some(records) = self.records_here()? else { return Ok(()) };
+        let Some(root) = records.seals.open_by(seal).await? else { return Ok(()) };
+        let keyring_key = root.derive_keyring_key();
+        let keyring = Keyring::open(&keyring_key, records.seals.cluster_id, &records.keyring)?;
+        if !self.keys().advance(keyring, keyring_key) {
+            return if self.keys().is_behind() { Err(SealKeyError::NoSuccessor) } else { Ok(()) };
+        }
+        tracing::info!(kind = seal.kind(), id = seal.id(), "took the keys of the newest keyring from a seal");
+        self.journal(Entry::new(Act::KeysUnwrapped { name: seal.id().to_owned() }));
+        Ok(())
     }
 
     async fn ask_member_for_keys(&self, peer: &Arc<Peer>) -> Result<(), PeerCallError> {

@@ -106,6 +106,11 @@ pub enum Act {
         /// Which.
         to: NodeId,
     },
+    /// This node, which was open, got the key of a newer keyring from one of its seals, after a rekey.
+    KeysUnwrapped {
+        /// The seal's name.
+        name: String,
+    },
     /// A member asked this node to seal itself, or to throw shares away, without showing that anybody may. Who has a member's certificate can cause
     /// this, so the file limits how many are written.
     OrderRefused {
@@ -241,6 +246,7 @@ impl Act {
             Act::Rejoined { .. } => "rejoined",
             Act::RejoinGranted { .. } => "rejoin_granted",
             Act::KeysGiven { .. } => "keys_given",
+            Act::KeysUnwrapped { .. } => "keys_unwrapped",
             Act::OrderRefused { .. } => "order_refused",
             Act::RejoinRefused { .. } => "rejoin_refused",
             Act::NodeJoined { .. } => "node_joined",
@@ -277,7 +283,7 @@ impl Act {
                 vec![("attempt", text(attempt.as_str()))]
             }
             Act::KeyringRotated { version } | Act::Reencrypted { version } => vec![("version", Field::Number((*version).into()))],
-            Act::SealAdded { name } | Act::SealRemoved { name } => vec![("seal", text(name))],
+            Act::SealAdded { name } | Act::SealRemoved { name } | Act::KeysUnwrapped { name } => vec![("seal", text(name))],
             Act::Rejoined { from } => vec![("from", text(from.as_str()))],
             Act::RejoinGranted { to } | Act::KeysGiven { to } => vec![("to", text(to.as_str()))],
             Act::OrderRefused { from } => vec![("from", text(from.as_str()))],
@@ -581,6 +587,7 @@ mod tests {
             Act::LeftOut { member: from.clone() },
             Act::SealAdded { name: "key-1".into() },
             Act::SealRemoved { name: "key-1".into() },
+            Act::KeysUnwrapped { name: "key-1".into() },
             Act::Rejoined { from: from.clone() },
             Act::RejoinGranted { to: from.clone() },
             Act::RejoinRefused { to: from.clone(), reason: "too late".into() },

@@ -297,6 +297,15 @@ impl Keyring {
         self
     }
 
+    /// Whether this keyring was made from `before` by rotations: it holds the newest key of `before`, and a newer one.
+    pub(crate) fn is_rotated_from(&self, before: &Keyring) -> bool {
+        const PROBE: &[u8] = b"conclave same key";
+        let version = before.newest().version;
+        // Keys cannot be compared, but their tags can. Neither tag leaves this function.
+        let tag = |keyring: &Keyring| Some(keyring.snapshots.get(keyring.position(version)?)?.tag(PROBE));
+        self.newest().version > version && tag(self).zip(tag(before)).is_some_and(|(own, other)| crypto::constant_time_eq(&own, &other))
+    }
+
     /// Authenticates the sums of a snapshot: format ‖ key version ‖ HMAC-SHA256, under a key of its own for each version of the value key.
     /// Who can check it has that value key, and with it all older ones: it opens whatever the snapshot holds.
     pub fn seal_snapshot(&self, sums: &[u8]) -> Vec<u8> {

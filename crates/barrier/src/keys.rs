@@ -172,6 +172,20 @@ impl Keys {
         state.opened.is_some() && self.install(&mut state, keyring, keyring_key, cluster, epoch)
     }
 
+    /// Gives a node that is behind the keyring of a rekey that no open member vouches for. Returns whether it was taken.
+    ///
+    /// The keyring comes from the table, which a leader without keys can replace by a snapshot. So it must be rotated from the one in use. The node keeps its
+    /// seal epoch, so that a seal which is being applied at this moment still wipes the keys.
+    #[must_use]
+    pub(crate) fn advance(&self, keyring: Keyring, keyring_key: KeyringKey) -> bool {
+        let mut state = self.write();
+        let Some(opened) = state.opened.as_ref().filter(|opened| self.is_behind() && keyring.is_rotated_from(&opened.keyring)) else {
+            return false;
+        };
+        let (cluster, epoch) = (opened.cluster, opened.epoch);
+        self.install(&mut state, keyring, keyring_key, cluster, epoch)
+    }
+
     fn install(&self, state: &mut State, keyring: Keyring, keyring_key: KeyringKey, cluster: ClusterId, epoch: u64) -> bool {
         if epoch < state.newest_epoch {
             return false;
@@ -383,6 +397,28 @@ mod tests {
         assert!(replace(1, &first) && !keys.is_behind(), "the old key is back");
         keys.seal();
         assert!(!replace(2, &rekeyed) && !keys.is_open());
+    }
+
+    #[test]
+    fn a_node_that_is_behind_advances_only_to_a_keyring_that_is_rotated_from_its_own() {
+        let (keys, rng) = (Keys::sealed(), rng());
+        let rotate = |sealed: &[u8]| Keyring::rotated(&key(1), CLUSTER, sealed, Timestamp(1), &rng).unwrap();
+        // As when the table has this keyring under a key that the node lacks, and a seal returns that key.
+        let advances = |sealed: &[u8]| {
+            let rekeyed = Keyring::resealed(&key(1), &key(2), CLUSTER, sealed, &rng).unwrap();
+            keys.renew(&rekeyed, Revision(3));
+            keys.advance(Keyring::open(&key(2), CLUSTER, &rekeyed).unwrap(), key(2))
+        };
+        let (_, first) = opened(&keys, &rng, 1);
+        let second = rotate(&first);
+        keys.renew(&second, Revision(2));
+        assert!(!advances(&first), "an older keyring");
+        assert!(!advances(&rotate(&rotate(&first))), "a higher version, made by somebody who had only the older keyring");
+        let third = rotate(&second);
+        assert!(advances(&third) && !keys.is_behind());
+        assert!(!advances(&third), "it has these keys already");
+        assert_eq!(keys.seal_before(2), EpochEffect::Wiped);
+        assert!(!advances(&rotate(&third)) && !keys.is_open());
     }
 
     #[test]

@@ -119,7 +119,8 @@ impl Barrier {
             let (number, holder) = (share.number(), recognised.holder.clone());
             return Err(refused(ShareError::WrongSplit { number, holder, given: "new", wanted: "old" }));
         }
-        self.journal(Entry::new(Act::ShareAccepted).share(share.number(), None).holder(&recognised.holder));
+        let accepted = Entry::new(Act::ShareAccepted).share(share.number(), None).holder(&recognised.holder);
+        self.journal(accepted.outcome("done, to undo a restore"));
         let shares = {
             let mut entered = self.inner.undoing.lock();
             // Those of an earlier restore are none of these.

@@ -334,7 +334,7 @@ fn a_node_that_comes_back_too_long_after_a_rekey_seals_itself_and_can_be_unseale
         cluster.network.heal();
         sleep(Duration::from_secs(30)).await;
         assert_eq!((0..3).filter(|at| barrier(cluster, *at).is_sealed()).collect::<Vec<_>>(), [away]);
-        assert_eq!(seals_in_journal(cluster, away), ["node: done by itself: no member has given it the keys of the last rekey"]);
+        assert_eq!(seals_in_journal(cluster, away), ["node: done by itself: it did not get the keys of the last rekey"]);
         open_with(cluster, &new, 2).await;
         assert_eq!(versions(cluster), [Some(2); 3]);
     });
@@ -374,6 +374,17 @@ fn nodes_that_wait_for_the_key_of_a_rekey_can_be_sealed_and_accuse_nobody() {
         let nodes = barrier(cluster, (holder + 1) % 3).seal("a test").await;
         assert!(nodes.iter().all(|node| node.state == SealedState::Confirmed), "{nodes:?}");
         assert!((0..3).all(|at| barrier(cluster, at).is_sealed() && !has_accused(cluster, at)));
+    });
+}
+
+/// The log takes no seal that is signed with the old key, so nothing will tell the member that is away.
+#[test]
+fn a_seal_at_a_node_that_waits_for_the_key_of_a_rekey_reports_an_absent_member_as_not_reached() {
+    with_cluster(16, async |cluster| {
+        let (_, holder) = lose_the_only_new_key(cluster).await;
+        let nodes = barrier(cluster, (holder + 1) % 3).seal("a test").await;
+        let expected = [0, 1, 2].map(|at| if at == holder { SealedState::NotReached } else { SealedState::Confirmed });
+        assert_eq!(nodes.iter().map(|node| node.state).collect::<Vec<_>>(), expected);
     });
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barrier::testing::{DeviceState, MemoryDevice};
-use barrier::{Act, ActError, Barrier, NewSplit, Seal, Step};
+use barrier::{Act, ActError, Barrier, NewSplit, Proof, Seal, Step};
 use crypto::{Quorum, Share, Zeroizing};
 use sim::cluster::Cluster;
 use sim::dice::Dice;
@@ -172,32 +172,102 @@ fn a_node_that_waits_for_its_device_stays_sealed_when_the_cluster_is_sealed() {
     });
 }
 
+/// Begins a rekey at the first node, and enters a quorum of shares.
+async fn proof_of_rekey(cluster: &Cluster) -> Proof {
+    let barrier = barrier(cluster, 0);
+    let nonce = barrier.start_attempt(Act::Rekey, Vec::new(), "a test").await.unwrap().attempt.nonce;
+    for share in cluster.shares().iter().take(3) {
+        let step = barrier.enter_share_for(Act::Rekey, nonce, Share::from_bytes(share).unwrap()).await;
+        if let Step::Proven(proof) = step.unwrap_or_else(|error| panic!("{error}")) {
+            return proof;
+        }
+    }
+    panic!("three of five shares are a quorum");
+}
+
+fn new_split() -> NewSplit {
+    NewSplit::nameless(Quorum::new(3, 2).unwrap())
+}
+
+/// Makes new shares, and puts them in force at one node. Only that node has the new key then.
+async fn finish_rekey_at(cluster: &mut Cluster, at: usize, proof: &Proof) {
+    let made = barrier(cluster, 0).rekey(proof, &new_split()).await.unwrap_or_else(|error| panic!("{error}"));
+    // EXPOSE: the test plays the holders, who enter their shares again.
+    let shares: Vec<_> = made.shares.iter().map(|share| Zeroizing::new(share.expose().to_vec())).collect();
+    for share in &shares[..2] {
+        let verified = barrier(cluster, at).verify_share_of_rekey(made.verification_nonce, Share::from_bytes(share).unwrap()).await;
+        verified.map(drop).unwrap_or_else(|error| panic!("{error}"));
+    }
+    cluster.set_shares(shares);
+}
+
 #[test]
 fn a_rekey_needs_the_device_which_opens_the_cluster_after_it() {
     with_device(4, async |cluster, device| {
-        let barrier = cluster.nodes[0].life().expect("it runs").barrier.clone();
-        let nonce = barrier.start_attempt(Act::Rekey, Vec::new(), "a test").await.unwrap().attempt.nonce;
-        let mut proof = None;
-        for share in cluster.shares().iter().take(3) {
-            let step = barrier.enter_share_for(Act::Rekey, nonce, Share::from_bytes(share).unwrap()).await;
-            if let Step::Proven(proven) = step.unwrap_or_else(|error| panic!("{error}")) {
-                proof = Some(proven);
-            }
-        }
-        let (proof, split) = (proof.expect("three of five shares are a quorum"), NewSplit::nameless(Quorum::new(3, 2).unwrap()));
+        let proof = proof_of_rekey(cluster).await;
         device.set(DeviceState::Hangs);
-        assert!(matches!(barrier.rekey(&proof, &split).await, Err(ActError::Seal(error)) if error.is_temporary()));
+        assert!(matches!(barrier(cluster, 0).rekey(&proof, &new_split()).await, Err(ActError::Seal(error)) if error.is_temporary()));
         device.set(DeviceState::Works);
-        let made = barrier.rekey(&proof, &split).await.unwrap_or_else(|error| panic!("{error}"));
-        // EXPOSE: the test plays the holders, who enter their shares again.
-        let shares: Vec<_> = made.shares.iter().map(|share| Zeroizing::new(share.expose().to_vec())).collect();
-        for share in &shares[..2] {
-            let verified = barrier.verify_share_of_rekey(made.verification_nonce, Share::from_bytes(share).unwrap()).await;
-            verified.map(drop).unwrap_or_else(|error| panic!("{error}"));
-        }
-        cluster.set_shares(shares);
+        finish_rekey_at(cluster, 0, &proof).await;
         restart_all(cluster).await;
         all_open(cluster).await;
+    });
+}
+
+/// Finishes a rekey at a follower, which crashes before it has given the new key to anybody. Returns the two other nodes.
+async fn lose_the_only_new_key(cluster: &mut Cluster) -> [Barrier; 2] {
+    // So that nobody is offered the keys of the init any more.
+    sleep(MAX).await;
+    let proof = proof_of_rekey(cluster).await;
+    let holder = (cluster.leader().expect("an open node leads") + 1) % 3;
+    finish_rekey_at(cluster, holder, &proof).await;
+    cluster.crash(holder).await.expect("it ran");
+    sleep(Duration::from_millis(500)).await;
+    let others = [1, 2].map(|step| barrier(cluster, (holder + step) % 3));
+    assert_eq!(versions(&others), [Some(1); 2], "a node was given the key in time");
+    others
+}
+
+/// The version of each node's newest key; `None` for a sealed node.
+fn versions(nodes: &[Barrier; 2]) -> [Option<u32>; 2] {
+    nodes.each_ref().map(|node| node.with_keyring(|keyring| keyring.newest().version))
+}
+
+#[test]
+fn nodes_get_the_key_of_a_rekey_from_their_device_when_no_member_has_it() {
+    with_device(14, async |cluster, device| {
+        let others = lose_the_only_new_key(cluster).await;
+        device.set(DeviceState::IsAway);
+        sleep(Duration::from_secs(8)).await;
+        assert_eq!(versions(&others), [Some(1); 2]);
+        device.set(DeviceState::Works);
+        sleep(A_WHILE).await;
+        assert_eq!(versions(&others), [Some(2); 2]);
+        let mut lines = cluster.nodes.iter().filter_map(|node| node.life()).flat_map(|life| life.journal.after(0, 1000).unwrap());
+        assert!(lines.any(|line| line.act == "keys_unwrapped" && line.text("seal") == Some("hsm-1")));
+    });
+}
+
+#[test]
+fn the_key_of_a_rekey_from_a_device_is_not_handed_to_a_sealed_member() {
+    with_device(15, async |cluster, device| {
+        let others = lose_the_only_new_key(cluster).await;
+        device.set(DeviceState::IsAway);
+        others[0].seal_this_node("a test").await;
+        device.set(DeviceState::Works);
+        sleep(A_WHILE).await;
+        assert_eq!(versions(&others), [None, Some(2)]);
+    });
+}
+
+#[test]
+fn nodes_without_the_key_of_a_rekey_seal_themselves_while_their_device_hangs() {
+    with_device(16, async |cluster, device| {
+        let others = lose_the_only_new_key(cluster).await;
+        device.set(DeviceState::Hangs);
+        sleep(Duration::from_secs(21)).await;
+        assert_eq!(versions(&others), [None; 2]);
+        device.set(DeviceState::Works);
     });
 }
 

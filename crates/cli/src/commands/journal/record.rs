@@ -149,6 +149,7 @@ fn in_words(line: &Line) -> String {
         "attempt_completed" => format!("Completed: {attempt}"),
         "keyring_rotated" => format!("A new key encrypts from now on: version {}", field("version")),
         "keys_given" => format!("Gave the newest keys to {}, which was open", field("to")),
+        "keys_unwrapped" => format!("Got the newest keys from the seal {}", field("seal")),
         "reencrypted" => "Every record is under new keys".to_owned(),
         act => {
             let details: Vec<String> = line.fields.iter().map(|(name, value)| format!("{name}={}", shown(&value.clone().into()))).collect();
