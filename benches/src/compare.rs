@@ -150,7 +150,7 @@ async fn measure(
 ) -> Result<(Row, String)> {
     let mut sums: Vec<Option<Measured>> = clusters.iter().map(|_| None).collect();
     let mut histograms = String::new();
-    let mut slowest_syncs = vec![Duration::ZERO; clusters.len()];
+    let mut longest_pauses = vec![machine::Pauses::default(); clusters.len()];
     for round in 1..=args.rounds {
         let mut turns: Vec<_> = clusters.iter().enumerate().filter(|(_, cluster)| cell.refusal(cluster.maker).is_none()).collect();
         // What a cluster leaves to be done in the background does not always weigh on the same successor.
@@ -161,14 +161,14 @@ async fn measure(
             processes.all_run()?;
             let work = work(args, cluster, cell, number << u8::BITS | u64::from(round)).await?;
             let (probed, duration) = (folder.to_owned(), if args.histogram { work.warm_up + work.duration } else { Duration::ZERO });
-            let probe = load::on_a_thread("probe", move || machine::slowest_sync(&probed, duration));
-            let (measured, slowest_sync) =
+            let probe = load::on_a_thread("probe", move || machine::Pauses::watch(&probed, duration));
+            let (measured, pauses) =
                 tokio::try_join!(load::measure(work), probe).with_context(|| format!("{}: {}", cluster.maker.name(), cell.title()))?;
-            slowest_syncs[at] = slowest_sync.max(slowest_syncs[at]);
+            longest_pauses[at] = pauses.longest(longest_pauses[at]);
             let sum = sums[at].take().into_iter().fold(measured, Measured::plus);
             if args.histogram && round == args.rounds {
                 let resident_bytes = machine::resident_bytes(&cluster.processes()) / NODES as u64;
-                histograms += &report::histogram(cluster.maker, &sum.latencies, slowest_syncs[at], resident_bytes);
+                histograms += &report::histogram(cluster.maker, &sum.latencies, longest_pauses[at], resident_bytes);
             }
             sums[at] = Some(sum);
         }

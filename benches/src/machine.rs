@@ -2,6 +2,7 @@
 //!
 //! Always: reads `/proc`; where there is none, a cost is zero and shown as unknown.
 
+mod pauses;
 mod replication;
 
 use std::fs::OpenOptions;
@@ -14,6 +15,7 @@ use anyhow::{Context as _, Result};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
+pub(crate) use self::pauses::Pauses;
 use crate::ceiling;
 
 const WRITE_BYTES: usize = 4096;
@@ -116,19 +118,6 @@ fn append_sync(folder: &Path, probe: Duration) -> Result<Percentiles> {
     })?;
     std::fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
     Ok(percentiles)
-}
-
-/// The longest time that a small append with fdatasync takes in `folder`, tried every 20 ms for `duration`. No write can be answered during such a wait.
-pub(crate) fn slowest_sync(folder: &Path, duration: Duration) -> Result<Duration> {
-    let mut file = tempfile::tempfile_in(folder).with_context(|| format!("create a file in {}", folder.display()))?;
-    let (end, mut slowest) = (Instant::now() + duration, Duration::ZERO);
-    while Instant::now() < end {
-        let began = Instant::now();
-        file.write_all(b"probe").and_then(|()| file.sync_data()).context("append to the probe")?;
-        slowest = slowest.max(began.elapsed());
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(slowest)
 }
 
 fn overwrite_sync(folder: &Path, probe: Duration) -> Result<Percentiles> {

@@ -52,13 +52,13 @@ pub(crate) async fn run(folder: &Path) -> Result<()> {
 
 async fn slowest_sync(folder: &Path, duration: Duration, action: impl FnOnce() -> std::io::Result<()>) -> Result<Duration> {
     let folder = folder.to_owned();
-    let probe = load::on_a_thread("probe", move || machine::slowest_sync(&folder, duration));
+    let probe = load::on_a_thread("probe", move || machine::Pauses::watch(&folder, duration));
     let action = async {
         // Until the probe runs.
         tokio::time::sleep(duration / 10).await;
         action().context("free the file")
     };
-    Ok(tokio::try_join!(probe, action)?.0)
+    Ok(tokio::try_join!(probe, action)?.0.sync)
 }
 
 fn write_large(path: &Path) -> Result<()> {

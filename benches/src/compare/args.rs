@@ -67,7 +67,7 @@ pub(crate) struct Compare {
     /// Conclave's program [default: built first, and taken from beside this one]
     #[arg(long, value_name = "FILE")]
     pub(crate) conclave: Option<PathBuf>,
-    /// Below each row, show how many answers took how long, the disk's slowest sync meanwhile, and the memory of a node afterwards
+    /// Below each row, show how many answers took how long, the longest pauses of the disk and of a processor meanwhile, and the memory of a node afterwards
     #[arg(long)]
     pub(crate) histogram: bool,
     /// Write all figures here too

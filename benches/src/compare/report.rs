@@ -4,7 +4,6 @@
 //! is better.
 
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -12,7 +11,7 @@ use serde::Serialize;
 use super::cells::Cell;
 use super::scenarios::Outcomes;
 use crate::load::Measured;
-use crate::machine::{Floor, Machine, Percentiles};
+use crate::machine::{Floor, Machine, Pauses, Percentiles};
 use crate::report::{milliseconds, ratio};
 use crate::servers::Maker;
 
@@ -178,15 +177,14 @@ impl Row {
     }
 }
 
-/// How many of a server's answers took how long. `latencies` are in nanoseconds; `slowest_sync` is the disk's meanwhile; `resident_bytes` is a
+/// How many of a server's answers took how long. `latencies` are in nanoseconds; `pauses` are the machine's meanwhile; `resident_bytes` is a
 /// node's memory afterwards.
-pub(super) fn histogram(maker: Maker, latencies: &Histogram<u64>, slowest_sync: Duration, resident_bytes: u64) -> String {
+pub(super) fn histogram(maker: Maker, latencies: &Histogram<u64>, pauses: Pauses, resident_bytes: u64) -> String {
     const LIMITS_MS: [u64; 11] = [1, 2, 5, 10, 15, 20, 30, 50, 100, 1_000, 60_000];
     let (name, longest, total) = (maker.name(), milliseconds(latencies.max() as f64 / 1e9), latencies.len());
-    let (sync, mebibytes) = (milliseconds(slowest_sync.as_secs_f64()), resident_bytes >> 20);
-    let mut text = format!(
-        "           {name}: {total} answers, the slowest in {longest} ms; the disk's slowest sync: {sync} ms; a node then has {mebibytes} MiB\n"
-    );
+    let (sync, steal, mebibytes) = (milliseconds(pauses.sync.as_secs_f64()), pauses.steal.as_millis(), resident_bytes >> 20);
+    let mut text = format!("           {name}: {total} answers, the slowest in {longest} ms; a node then has {mebibytes} MiB\n");
+    writeln!(text, "           the disk's slowest sync: {sync} ms; the host took a processor away for up to {steal} ms").expect(WRITES);
     let mut counted = 0;
     for limit in LIMITS_MS {
         let up_to = latencies.count_between(0, limit * 1_000_000);
@@ -201,6 +199,8 @@ pub(super) fn histogram(maker: Maker, latencies: &Histogram<u64>, slowest_sync: 
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::load::Protocol;
     use crate::load::requests::Operation;
@@ -227,10 +227,12 @@ mod tests {
     fn a_histogram_shows_the_ranges_that_have_answers() {
         let mut latencies = crate::load::histogram();
         [500_000, 700_000, 900_000, 40_000_000].into_iter().for_each(|nanoseconds| latencies.saturating_record(nanoseconds));
-        let text = histogram(Maker::Conclave, &latencies, Duration::from_millis(30), 3 << 20);
+        let pauses = Pauses { sync: Duration::from_millis(30), steal: Duration::from_millis(20) };
+        let text = histogram(Maker::Conclave, &latencies, pauses, 3 << 20);
         let lines: Vec<String> = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
-        assert_eq!(lines[0], "Conclave: 4 answers, the slowest in 40.0 ms; the disk's slowest sync: 30.0 ms; a node then has 3 MiB");
-        assert_eq!(lines[1..], ["up to 1 ms 3 75.000 %", "up to 50 ms 1 100.000 %"]);
+        assert_eq!(lines[0], "Conclave: 4 answers, the slowest in 40.0 ms; a node then has 3 MiB");
+        assert_eq!(lines[1], "the disk's slowest sync: 30.0 ms; the host took a processor away for up to 20 ms");
+        assert_eq!(lines[2..], ["up to 1 ms 3 75.000 %", "up to 50 ms 1 100.000 %"]);
     }
 
     #[test]

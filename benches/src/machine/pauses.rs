@@ -1,0 +1,75 @@
+//! [`Pauses`]: how long the machine itself holds everything up, whatever the servers do.
+//!
+//! Always: without `/proc/stat`, or outside a virtual machine, no stolen time is found.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+
+/// Time between two probes.
+const INTERVAL: Duration = Duration::from_millis(20);
+/// The unit of `/proc/stat` (`USER_HZ`, proc_stat(5)).
+const TICK: Duration = Duration::from_millis(10);
+/// Position of the steal time among the words of a processor's line.
+const STEAL_COLUMN: usize = 8;
+
+/// The longest pauses that a probe has seen.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Pauses {
+    /// Of a small append with fdatasync. No write can be answered during such a wait.
+    pub(crate) sync: Duration,
+    /// The most time that the host took from one processor between two probes (steal time). A thread that runs there stands still meanwhile.
+    pub(crate) steal: Duration,
+}
+
+impl Pauses {
+    /// Probes the processors, and the disk of `folder`, for `duration`.
+    pub(crate) fn watch(folder: &Path, duration: Duration) -> Result<Pauses> {
+        let mut file = tempfile::tempfile_in(folder).with_context(|| format!("create a file in {}", folder.display()))?;
+        let read_steal = || steal_ticks(&std::fs::read_to_string("/proc/stat").unwrap_or_default());
+        let (end, mut longest, mut before) = (Instant::now() + duration, Pauses::default(), read_steal());
+        while Instant::now() < end {
+            let began = Instant::now();
+            file.write_all(b"probe").and_then(|()| file.sync_data()).context("append to the probe")?;
+            let sync = began.elapsed();
+            std::thread::sleep(INTERVAL);
+            let after = read_steal();
+            longest = longest.longest(Pauses { sync, steal: largest_increase(&before, &after) });
+            before = after;
+        }
+        Ok(longest)
+    }
+
+    /// The longer pause of each kind.
+    pub(crate) fn longest(self, other: Pauses) -> Pauses {
+        Pauses { sync: self.sync.max(other.sync), steal: self.steal.max(other.steal) }
+    }
+}
+
+/// The steal time of each processor in the text of `/proc/stat`.
+fn steal_ticks(stat: &str) -> Vec<u64> {
+    // The first line is the sum of all processors.
+    let processors = stat.lines().skip(1).take_while(|line| line.starts_with("cpu"));
+    processors.filter_map(|line| line.split_whitespace().nth(STEAL_COLUMN)?.parse().ok()).collect()
+}
+
+fn largest_increase(before: &[u64], after: &[u64]) -> Duration {
+    let ticks = before.iter().zip(after).map(|(before, after)| after.saturating_sub(*before)).max().unwrap_or_default();
+    TICK * u32::try_from(ticks).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stolen_time_is_that_of_one_processor_and_not_the_sum() {
+        let before = steal_ticks("cpu  9 9 9 9 9 9 9 30 0 0\ncpu0 1 2 3 4 5 6 7 10 0 0\ncpu1 1 2 3 4 5 6 7 20 0 0\nintr 1 2 3 4 5 6 7 8\n");
+        let after = steal_ticks("cpu  9 9 9 9 9 9 9 45 0 0\ncpu0 9 9 9 9 9 9 9 13 0 0\ncpu1 9 9 9 9 9 9 9 32 0 0\nintr 1 2 3 4 5 6 7 99\n");
+        assert_eq!(before, [10, 20]);
+        assert_eq!(largest_increase(&before, &after), Duration::from_millis(120));
+        assert_eq!(largest_increase(&steal_ticks(""), &steal_ticks("")), Duration::ZERO);
+    }
+}
