@@ -175,9 +175,9 @@ fn a_node_that_waits_for_its_device_stays_sealed_when_the_cluster_is_sealed() {
 /// Begins a rekey at the first node, and enters a quorum of shares.
 async fn proof_of_rekey(cluster: &Cluster) -> Proof {
     let barrier = barrier(cluster, 0);
-    let nonce = barrier.start_attempt(Act::Rekey, Vec::new(), "a test").await.unwrap().attempt.nonce;
+    let nonce = barrier.start_attempt(Act::Rekey, Vec::new(), "a test").await.expect("an attempt starts").attempt.nonce;
     for share in cluster.shares().iter().take(3) {
-        let step = barrier.enter_share_for(Act::Rekey, nonce, Share::from_bytes(share).unwrap()).await;
+        let step = barrier.enter_share_for(Act::Rekey, nonce, Share::from_bytes(share).expect("a share")).await;
         if let Step::Proven(proof) = step.unwrap_or_else(|error| panic!("{error}")) {
             return proof;
         }
@@ -186,7 +186,7 @@ async fn proof_of_rekey(cluster: &Cluster) -> Proof {
 }
 
 fn new_split() -> NewSplit {
-    NewSplit::nameless(Quorum::new(3, 2).unwrap())
+    NewSplit::nameless(Quorum::new(3, 2).expect("a quorum"))
 }
 
 /// Makes new shares, and puts them in force at one node. Only that node has the new key then.
@@ -195,7 +195,8 @@ async fn finish_rekey_at(cluster: &mut Cluster, at: usize, proof: &Proof) {
     // EXPOSE: the test plays the holders, who enter their shares again.
     let shares: Vec<_> = made.shares.iter().map(|share| Zeroizing::new(share.expose().to_vec())).collect();
     for share in &shares[..2] {
-        let verified = barrier(cluster, at).verify_share_of_rekey(made.verification_nonce, Share::from_bytes(share).unwrap()).await;
+        let verified =
+            barrier(cluster, at).verify_share_of_rekey(made.verification_nonce, Share::from_bytes(share).expect("a share")).await;
         verified.map(drop).unwrap_or_else(|error| panic!("{error}"));
     }
     cluster.set_shares(shares);
