@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 use types::Index;
 
 use super::frame::{Checkpoint, Mark, Record, SegmentHead, put_frame};
-use super::{Action, LogEntry, LogFailure, OpenError, Place, Queued, Segment, Shared};
+use super::locations::Location;
+use super::{Action, LogEntry, LogFailure, OpenError, Queued, Segment, Shared};
 use crate::disk::{Disk, DiskFile, OpenMode, temporary_name};
 
 /// The most calls that share a sync.
@@ -100,8 +101,8 @@ impl Flusher {
         if round.is_empty() && committed.is_none() {
             return if closed { Step::Closed } else { Step::Idle };
         }
-        let places = match self.write(&round, committed) {
-            Ok(places) => places,
+        let locations = match self.write(&round, committed) {
+            Ok(locations) => locations,
             Err(error) => {
                 self.fail(round, Some(error));
                 return Step::Failed;
@@ -109,8 +110,8 @@ impl Flusher {
         };
         {
             let mut inner = self.shared.lock();
-            for (index, ticket, place) in places {
-                inner.entries.written(index, ticket, place);
+            for (index, ticket, location) in locations {
+                inner.entries.note_written(index, ticket, location);
             }
             inner.queued_bytes -= round.iter().map(|queued| queued.bytes).sum::<usize>();
             let bytes_max = inner.cache_bytes_max;
@@ -134,14 +135,14 @@ impl Flusher {
         &mut self,
         round: &VecDeque<Queued>,
         committed: Option<Option<types::Position>>,
-    ) -> Result<Vec<(Index, u64, Place)>, WriteError> {
-        let mut places = Vec::new();
+    ) -> Result<Vec<(Index, u64, Location)>, WriteError> {
+        let mut locations = Vec::new();
         for Queued { ticket, action, .. } in round {
             match action {
                 Action::Append(entries) => {
                     for LogEntry { position, payload } in entries {
                         let record = Record::Append { position: *position, payload: payload.clone() };
-                        places.push((position.index, *ticket, self.writer.put(&record)?));
+                        locations.push((position.index, *ticket, self.writer.put(&record)?));
                     }
                 }
                 Action::Vote(vote) => _ = self.writer.put(&Record::Vote(vote.clone()))?,
@@ -157,7 +158,7 @@ impl Flusher {
             self.writer.put(&Record::Committed(committed))?;
         }
         self.writer.sync()?;
-        Ok(places)
+        Ok(locations)
     }
 
     /// Removes segments whose entries are all durably purged: one, and more only while no call waits. The next round goes on with the rest.
@@ -257,7 +258,7 @@ pub(super) struct Counts {
 
 impl Writer {
     /// Puts a frame at the end. Durable after [`Writer::sync`].
-    fn put(&mut self, record: &Record) -> Result<Place, WriteError> {
+    fn put(&mut self, record: &Record) -> Result<Location, WriteError> {
         let full = |writer: &Writer| writer.current().bytes + writer.buffer.len() as u64 >= writer.segment_bytes;
         if full(self) {
             self.sync()?;
@@ -276,7 +277,7 @@ impl Writer {
             current.index_max = current.index_max.max(Some(position.index));
         }
         let fits = "segment and frame sizes are limited to far less than 4 GiB";
-        Ok(Place::Written {
+        Ok(Location {
             segment: current.number,
             offset: u32::try_from(offset).expect(fits),
             frame_bytes: u32::try_from(self.buffer.len() - start).expect(fits),

@@ -8,6 +8,7 @@
 
 mod flusher;
 mod frame;
+mod locations;
 mod open;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use types::{Index, Position, Term};
 use crate::disk::{Disk, DiskFile};
 use crate::scrub::{IoThrottle, Stopped};
 use frame::{ENTRY_HEAD_BYTES, FRAME_HEAD_BYTES, FrameHead, Record, frame_is_intact};
+use locations::{Location, Locations};
 
 pub use flusher::{Flusher, Step};
 pub use frame::{ENTRY_BYTES_MAX, LOG_VERSION, VOTE_BYTES_MAX};
@@ -285,30 +287,17 @@ enum Action {
     Roll,
 }
 
-/// Where each entry is: terms and places of all, payloads of the last ones.
+/// All entries, oldest first and ending at `last`: those that are written, and then those that are queued.
 #[derive(Default)]
 struct Entries {
     purged: Option<Position>,
     last: Option<Position>,
-    /// One for each entry, oldest first, ending at `last`.
-    slots: VecDeque<Slot>,
-    /// The payloads of the last `cache.len()` entries.
+    written: Locations,
+    /// The term of each entry that waits for the flusher, and the ticket of its call.
+    queued: VecDeque<(Term, u64)>,
+    /// The payloads of the last `cache.len()` entries: of all queued ones, at least.
     cache: VecDeque<Bytes>,
     cache_bytes: usize,
-}
-
-#[derive(Clone, Copy)]
-struct Slot {
-    term: Term,
-    place: Place,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
-    /// In the call with this ticket.
-    Queued(u64),
-    /// A frame in a segment.
-    Written { segment: u32, offset: u32, frame_bytes: u32 },
 }
 
 /// Why `position` cannot come after `last`, the newest entry if there is any.
@@ -320,31 +309,49 @@ fn check_next(last: Option<Position>, position: Position) -> Result<(), String> 
 }
 
 impl Entries {
-    /// The index of the first slot. Only when there is one.
-    fn first(&self) -> u64 {
-        let last = self.last.expect("a slot makes a last entry");
-        last.index.0 + 1 - self.slots.len() as u64
+    fn len(&self) -> usize {
+        self.written.len() + self.queued.len()
     }
 
-    fn slot(&self, index: Index) -> Option<usize> {
-        let at = index.0.checked_sub(if self.slots.is_empty() { return None } else { self.first() })?;
-        usize::try_from(at).ok().filter(|at| *at < self.slots.len())
+    /// The indexes of all entries.
+    fn indexes(&self) -> Range<u64> {
+        let end = self.last.map_or(0, |last| last.index.0.saturating_add(1));
+        end - self.len() as u64..end
+    }
+
+    /// The term of an entry that is there, and its location unless it is queued.
+    fn get(&self, index: Index) -> Option<(Term, Option<Location>)> {
+        let indexes = self.indexes();
+        let at = indexes.contains(&index.0).then(|| (index.0 - indexes.start) as usize)?;
+        match at.checked_sub(self.written.len()) {
+            Some(at) => self.queued.get(at).map(|(term, _)| (*term, None)),
+            None => self.written.get(at).map(|(term, location)| (term, Some(location))),
+        }
+    }
+
+    /// The payload of an entry, if it is in memory.
+    fn cached(&self, index: Index) -> Option<&Bytes> {
+        let first = self.indexes().end - self.cache.len() as u64;
+        self.cache.get(usize::try_from(index.0.checked_sub(first)?).ok()?)
     }
 
     fn position(&self, index: Index) -> Option<Position> {
-        self.slot(index).map(|at| Position { term: self.slots[at].term, index })
+        self.get(index).map(|(term, _)| Position { term, index })
     }
 
-    fn push(&mut self, position: Position, place: Place, payload: Option<Bytes>) {
-        self.slots.push_back(Slot { term: position.term, place });
+    /// Adds an entry that was found in a file, while the log is opened.
+    fn push_written(&mut self, position: Position, location: Location) {
+        debug_assert!(self.cache.is_empty(), "the cache holds the last entries");
+        self.written.push(position.term, location);
         self.last = Some(position);
-        match payload {
-            Some(payload) => {
-                self.cache_bytes += payload.len();
-                self.cache.push_back(payload);
-            }
-            None => debug_assert!(self.cache.is_empty(), "the cache holds the last entries"),
-        }
+    }
+
+    /// Adds an entry that the call with this ticket will write.
+    fn push_queued(&mut self, LogEntry { position, payload }: &LogEntry, ticket: u64) {
+        self.queued.push_back((position.term, ticket));
+        self.last = Some(*position);
+        self.cache_bytes += payload.len();
+        self.cache.push_back(payload.clone());
     }
 
     /// The last entry there will be after a truncation.
@@ -359,11 +366,12 @@ impl Entries {
     fn truncate(&mut self, last: Option<Position>) {
         let Some(now) = self.last else { return };
         let gone = last.map_or(u64::MAX, |last| now.index.0.saturating_sub(last.index.0));
-        for _ in 0..gone.min(self.slots.len() as u64) {
-            self.slots.pop_back();
-            if let Some(payload) = self.cache.pop_back() {
-                self.cache_bytes -= payload.len();
-            }
+        let gone = gone.min(self.len() as u64) as usize;
+        let kept = self.len() - gone;
+        self.queued.truncate(kept.saturating_sub(self.written.len()));
+        self.written.truncate(kept);
+        for payload in self.cache.drain(self.cache.len().saturating_sub(gone)..) {
+            self.cache_bytes -= payload.len();
         }
         self.last = last;
     }
@@ -372,10 +380,10 @@ impl Entries {
         if self.purged.is_some_and(|purged| purged.index >= through.index) {
             return;
         }
-        while !self.slots.is_empty() && self.first() <= through.index.0 {
-            self.slots.pop_front();
-            self.drop_cached_beyond(self.slots.len());
-        }
+        let gone = (through.index.0 + 1).saturating_sub(self.indexes().start).min(self.len() as u64) as usize;
+        self.queued.drain(..gone.saturating_sub(self.written.len()));
+        self.written.remove_oldest(gone);
+        self.drop_cached_beyond(self.len());
         self.purged = Some(through);
         if self.last.is_none_or(|last| last.index <= through.index) {
             self.last = Some(through);
@@ -389,22 +397,20 @@ impl Entries {
         }
     }
 
-    /// Notes where an entry was written, unless it was truncated or purged meanwhile.
-    fn written(&mut self, index: Index, ticket: u64, place: Place) {
-        if let Some(at) = self.slot(index)
-            && self.slots[at].place == Place::Queued(ticket)
+    /// Notes where an entry was written, unless it was truncated or purged meanwhile. Entries are written in the order in which they were queued.
+    fn note_written(&mut self, index: Index, ticket: u64, location: Location) {
+        if let Some(&(term, oldest)) = self.queued.front()
+            && oldest == ticket
+            && index.0 == self.indexes().end - self.queued.len() as u64
         {
-            self.slots[at].place = place;
+            self.queued.pop_front();
+            self.written.push(term, location);
         }
     }
 
     /// Lets go of the oldest written payloads above the limit.
     fn evict(&mut self, bytes_max: usize) {
-        while self.cache_bytes > bytes_max {
-            let oldest = self.slots[self.slots.len() - self.cache.len()];
-            if matches!(oldest.place, Place::Queued(_)) {
-                break;
-            }
+        while self.cache_bytes > bytes_max && self.cache.len() > self.queued.len() {
             self.drop_cached_beyond(self.cache.len() - 1);
         }
     }
@@ -462,8 +468,8 @@ impl Log {
                 }
                 next = Some(*position);
             }
-            for LogEntry { position, payload } in &entries {
-                inner.entries.push(*position, Place::Queued(ticket), Some(payload.clone()));
+            for entry in &entries {
+                inner.entries.push_queued(entry, ticket);
             }
             let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
             Ok((Action::Append(entries), bytes))
@@ -538,19 +544,15 @@ impl Log {
     /// `None` when all of them fit.
     pub fn surplus(&self, entries_max: u64, bytes_max: u64) -> Option<Index> {
         let inner = self.shared.lock();
-        let Entries { slots, cache, .. } = &inner.entries;
+        let entries = &inner.entries;
+        let queued = entries.cache.iter().rev().take(entries.queued.len()).map(frame_bytes_of);
+        let written = entries.written.newest_first().map(|location| location.frame_bytes as usize);
         let (mut kept, mut bytes) = (0, 0);
-        for (at, slot) in slots.iter().enumerate().rev() {
-            bytes += match slot.place {
-                Place::Written { frame_bytes, .. } => u64::from(frame_bytes),
-                Place::Queued(_) => {
-                    let payload = (at + cache.len()).checked_sub(slots.len()).map_or(0, |at| cache[at].len());
-                    (FRAME_HEAD_BYTES + ENTRY_HEAD_BYTES + payload) as u64
-                }
-            };
+        for (index, frame_bytes) in entries.indexes().rev().zip(queued.chain(written)) {
+            bytes += frame_bytes as u64;
             kept += 1;
             if kept > entries_max || bytes > bytes_max {
-                return Some(Index(inner.entries.first() + at as u64));
+                return Some(Index(index));
             }
         }
         None
@@ -614,35 +616,22 @@ impl Log {
     fn locate(&self, range: Range<Index>, bytes_max: usize) -> (Vec<Stored>, Vec<LogEntry>) {
         let (mut stored, mut cached) = (Vec::new(), Vec::new());
         let inner = self.shared.lock();
-        let Entries { slots, cache, .. } = &inner.entries;
-        if slots.is_empty() {
-            return (stored, cached);
-        }
-        let first = inner.entries.first();
-        let end = range.end.0.min(first + slots.len() as u64);
+        let indexes = inner.entries.indexes();
         let mut bytes = 0;
-        for index in range.start.0.max(first)..end {
-            let at = (index - first) as usize;
-            let Slot { term, place } = slots[at];
-            let position = Position { term, index: Index(index) };
-            let payload = (at + cache.len()).checked_sub(slots.len()).map(|at| &cache[at]);
-            bytes += match (payload, place) {
-                (Some(payload), _) => FRAME_HEAD_BYTES + ENTRY_HEAD_BYTES + payload.len(),
-                (None, Place::Written { frame_bytes, .. }) => frame_bytes as usize,
-                (None, Place::Queued(_)) => unreachable!("what is not written is in memory"),
-            };
+        for index in (range.start.0.max(indexes.start)..range.end.0.min(indexes.end)).map(Index) {
+            let (term, location) = inner.entries.get(index).expect("the index is within the log");
+            let (position, payload) = (Position { term, index }, inner.entries.cached(index));
+            let location = || location.expect("what is not written is in memory");
+            bytes += payload.map_or_else(|| location().frame_bytes as usize, frame_bytes_of);
             if bytes > bytes_max && !(stored.is_empty() && cached.is_empty()) {
                 break;
             }
-            match (payload, place) {
-                (Some(payload), _) => cached.push(LogEntry { position, payload: payload.clone() }),
-                (None, Place::Written { segment, offset, frame_bytes }) => stored.push(Stored {
-                    segment: Arc::clone(&inner.segments[&segment]),
-                    offset: u64::from(offset),
-                    frame_bytes: frame_bytes as usize,
-                    position,
-                }),
-                (None, Place::Queued(_)) => {}
+            if let Some(payload) = payload {
+                cached.push(LogEntry { position, payload: payload.clone() });
+            } else {
+                let Location { segment, offset, frame_bytes } = location();
+                let segment = Arc::clone(&inner.segments[&segment]);
+                stored.push(Stored { segment, offset: u64::from(offset), frame_bytes: frame_bytes as usize, position });
             }
         }
         (stored, cached)
@@ -678,6 +667,11 @@ impl Log {
             }
         }
     }
+}
+
+/// The length of the frame of an entry with this payload.
+fn frame_bytes_of(payload: &Bytes) -> usize {
+    FRAME_HEAD_BYTES + ENTRY_HEAD_BYTES + payload.len()
 }
 
 /// An entry's frame in a file.

@@ -15,7 +15,8 @@ use super::flusher::{Counts, SegmentState, Writer, mark_path, segment_number, se
 use super::frame::{
     Checkpoint, FRAME_HEAD_BYTES, FrameHead, HeadError, MARK_BYTES, Mark, Record, SEGMENT_HEAD_BYTES, SegmentHead, frame_is_intact,
 };
-use super::{Entries, LogOptions, OpenError, Place, Segment, VerifyError, check_next};
+use super::locations::Location;
+use super::{Entries, LogOptions, OpenError, Segment, VerifyError, check_next};
 use crate::disk::{Disk, DiskFile, OpenMode, read_whole, remove_temporary, write_whole};
 use crate::scrub::IoThrottle;
 
@@ -239,7 +240,7 @@ impl Replay {
             while self.unproven.front().is_some_and(|(sequence, _)| *sequence <= self.proven) {
                 self.unproven.pop_front();
             }
-            let frame = Place::Written {
+            let frame = Location {
                 segment: number,
                 offset: u32::try_from(offset).map_err(|_| window.corrupt(offset, "segment is too long"))?,
                 frame_bytes: u32::try_from(head.frame_bytes()).expect("payloads are limited to far less than 4 GiB"),
@@ -282,7 +283,7 @@ impl Replay {
         Ok(self.proven >= bad || window.later_frame_proves(bad)?)
     }
 
-    fn record(&mut self, record: &Record, place: Place) -> Result<(), &'static str> {
+    fn record(&mut self, record: &Record, location: Location) -> Result<(), &'static str> {
         let entries = &mut self.entries;
         match record {
             Record::Checkpoint(checkpoint) => {
@@ -299,7 +300,7 @@ impl Replay {
                 if position.index.0 == u64::MAX {
                     return Err("entry with the highest index");
                 }
-                entries.push(*position, place, None);
+                entries.push_written(*position, location);
                 self.index_max = self.index_max.max(Some(position.index));
             }
             Record::Truncate { last } => {
