@@ -5,6 +5,8 @@
 
 use bytes::Bytes;
 
+use super::chunks::Chunks;
+
 /// Eight words of 32 bits. A key sets one bit in each word of one block.
 const BLOCK_BYTES: usize = 32;
 const BITS_PER_KEY: usize = 12;
@@ -33,12 +35,17 @@ impl KeyHash {
 pub(super) struct Filter(Bytes);
 
 impl Filter {
+    /// The length of the stored form of a filter of so many keys.
+    pub(super) fn encoded_bytes(keys: usize) -> usize {
+        (keys * BITS_PER_KEY).div_ceil(8 * BLOCK_BYTES).max(1) * BLOCK_BYTES
+    }
+
     /// Appends the stored form of a filter of these keys.
-    pub(super) fn encode(keys: &[KeyHash], out: &mut Vec<u8>) {
+    pub(super) fn encode(keys: Chunks<KeyHash>, out: &mut Vec<u8>) {
         let start = out.len();
-        out.resize(start + (keys.len() * BITS_PER_KEY).div_ceil(8 * BLOCK_BYTES).max(1) * BLOCK_BYTES, 0);
+        out.resize(start + Filter::encoded_bytes(keys.len()), 0);
         let filter = &mut out[start..];
-        for key in keys {
+        for key in keys.into_chunks().flatten() {
             let (offset, bits) = key.bits(filter.len());
             for (word, bit) in filter[offset..].as_chunks_mut().0.iter_mut().zip(bits) {
                 *word = (u32::from_le_bytes(*word) | bit).to_le_bytes();
@@ -65,8 +72,9 @@ mod tests {
     fn a_filter_contains_its_keys_and_few_others() {
         let hash = |number: u32| KeyHash::of(format!("a long folder name/{number}").as_bytes());
         for count in [0, 1, 20_000] {
-            let mut stored = Vec::new();
-            Filter::encode(&(0..count).map(hash).collect::<Vec<_>>(), &mut stored);
+            let (mut keys, mut stored) = (Chunks::default(), Vec::new());
+            keys.extend((0..count).map(hash));
+            Filter::encode(keys, &mut stored);
             let filter = Filter::decode(stored.into()).unwrap();
             assert!((0..count).all(|number| filter.may_contain(hash(number))));
             let others = (count..count + 20_000).filter(|number| filter.may_contain(hash(*number))).count();

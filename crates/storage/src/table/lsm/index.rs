@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::chunks::Chunks;
 use super::entry::{Entry, Search};
 use super::writer::BLOCK_BYTES_MAX;
 use crate::codec::common_prefix_bytes;
@@ -19,7 +20,9 @@ const RESTART_INTERVAL: usize = 8;
 /// Builds an index, block by block.
 #[derive(Default)]
 pub(super) struct IndexBuilder {
-    bytes: Vec<u8>,
+    bytes: Chunks<u8>,
+    /// The buffer in which an entry is encoded.
+    entry: Vec<u8>,
     last_separator: Vec<u8>,
     count: usize,
 }
@@ -31,13 +34,14 @@ impl IndexBuilder {
         if self.count.is_multiple_of(RESTART_INTERVAL) {
             self.last_separator.clear();
         }
-        Entry::new(&self.last_separator, separator, offset, None).encode(&mut self.bytes);
+        Entry::new(&self.last_separator, separator, offset, None).encode(&mut self.entry);
+        self.bytes.extend(self.entry.drain(..));
         separator.clone_into(&mut self.last_separator);
         self.count += 1;
     }
 
     /// The stored form, for a run that ends with `last_key` at the offset `end`.
-    pub(super) fn finish(mut self, last_key: &[u8], end: u64) -> Vec<u8> {
+    pub(super) fn finish(mut self, last_key: &[u8], end: u64) -> Chunks<u8> {
         self.add(None, &[last_key, &[0]].concat(), end);
         self.bytes
     }
@@ -128,7 +132,7 @@ mod tests {
     fn decode(keys: &[Vec<u8>]) -> Option<BlockIndex> {
         let mut builder = IndexBuilder::default();
         (0..).zip(keys).for_each(|(offset, key)| builder.add(None, key, offset));
-        BlockIndex::decode(builder.bytes.into(), 0..keys.len() as u64 - 1)
+        BlockIndex::decode(builder.bytes.into_chunks().flatten().collect(), 0..keys.len() as u64 - 1)
     }
 
     #[test]

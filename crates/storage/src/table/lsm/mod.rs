@@ -6,6 +6,7 @@
 //! Knows nothing of what keys and values mean. Layout: `docs/storage-format.md`, "Table". Reasons: ADR 51.
 
 mod cache;
+mod chunks;
 mod compaction;
 mod entry;
 mod filter;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use types::Revision;
 
 use super::FileError;
+use super::chunks::Chunks;
 use super::entry::Entry;
 use super::filter::{Filter, KeyHash};
 use super::index::IndexBuilder;
@@ -38,7 +39,7 @@ pub(super) struct RunWriter {
     block_start: Option<usize>,
     last_key: Vec<u8>,
     index: IndexBuilder,
-    hashes: Vec<KeyHash>,
+    hashes: Chunks<KeyHash>,
     is_finished: bool,
 }
 
@@ -56,7 +57,7 @@ impl RunWriter {
             block_start: None,
             last_key: Vec::new(),
             index: IndexBuilder::default(),
-            hashes: Vec::new(),
+            hashes: Chunks::default(),
             is_finished: false,
         })
     }
@@ -99,15 +100,17 @@ impl RunWriter {
         }
         self.end_block();
         self.write_blocks()?;
-        let mut tail = std::mem::take(&mut self.index).finish(&self.last_key, self.info.blocks_bytes);
+        let index = std::mem::take(&mut self.index).finish(&self.last_key, self.info.blocks_bytes);
+        // Of the exact size, because it stays in memory.
+        let mut tail = Vec::with_capacity(index.len() + Filter::encoded_bytes(self.hashes.len()));
+        index.into_chunks().for_each(|chunk| tail.extend_from_slice(&chunk));
         self.info.index_bytes = tail.len() as u64;
-        Filter::encode(&self.hashes, &mut tail);
+        Filter::encode(std::mem::take(&mut self.hashes), &mut tail);
         self.info.filter_bytes = tail.len() as u64 - self.info.index_bytes;
         self.info.tail_checksum = crc32c::crc32c(&tail);
         let written = self.file.write_at(&tail, self.info.blocks_bytes).and_then(|()| self.file.sync_data());
         written.map_err(|source| FileError::io(&self.path, source))?;
-        // A copy of the exact size, because it stays in memory.
-        let run = Run::new(self.info, self.path.clone(), Arc::clone(&self.file), bytes::Bytes::copy_from_slice(&tail))?;
+        let run = Run::new(self.info, self.path.clone(), Arc::clone(&self.file), tail.into())?;
         self.is_finished = true;
         Ok(Some(run))
     }
