@@ -1,7 +1,7 @@
 //! [`Locations`]: the term of each written entry of the log, and where its frame is.
 //!
-//! Always: an entry takes eight bytes of memory, which are freed when it is purged. A log may hold millions of entries, so no
-//! operation copies more than the locations in one segment.
+//! Always: an entry takes about eight bytes of memory, which are freed once its whole segment is purged. A log may hold millions of
+//! entries, so no operation copies more than the locations in one segment.
 
 use std::collections::VecDeque;
 

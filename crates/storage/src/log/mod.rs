@@ -315,7 +315,7 @@ impl Entries {
 
     /// The indexes of all entries.
     fn indexes(&self) -> Range<u64> {
-        let end = self.last.map_or(0, |last| last.index.0.saturating_add(1));
+        let end = self.last.map_or(0, |last| last.index.0 + 1);
         end - self.len() as u64..end
     }
 

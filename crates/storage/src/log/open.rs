@@ -297,9 +297,6 @@ impl Replay {
             }
             Record::Append { position, .. } => {
                 check_next(entries.last, *position).map_err(|_| "entry does not follow the one before it")?;
-                if position.index.0 == u64::MAX {
-                    return Err("entry with the highest index");
-                }
                 entries.push_written(*position, location);
                 self.index_max = self.index_max.max(Some(position.index));
             }
@@ -309,13 +306,16 @@ impl Replay {
                 }
                 entries.truncate(*last);
             }
-            Record::Purge(through) => {
-                if through.index.0 == u64::MAX {
-                    return Err("purge through the highest index");
-                }
-                entries.purge(*through);
-            }
+            Record::Purge(through) if through.index.0 == u64::MAX => return Err("purge through the highest index"),
+            Record::Purge(through) => entries.purge(*through),
             Record::Vote(_) | Record::Committed(_) => {}
+        }
+        let [purged, last] = [entries.purged, entries.last].map(|position| position.map(|position| position.index));
+        if last == Some(Index(u64::MAX)) {
+            return Err("entry with the highest index");
+        }
+        if last < purged {
+            return Err("the log ends before its last purged entry");
         }
         self.checkpoint.note(record);
         Ok(())

@@ -291,6 +291,30 @@ fn a_segment_that_begins_with_an_impossible_sequence_number_is_an_error() {
 }
 
 #[test]
+fn a_log_that_ends_before_its_purged_entries_or_at_the_highest_index_is_an_error() {
+    let checkpoint = |purged, last| Record::Checkpoint(frame::Checkpoint { vote: None, committed: None, purged, last });
+    let (ten, highest) = (Some(at(1, 10)), Some(at(1, u64::MAX)));
+    for (records, reason) in [
+        (vec![checkpoint(ten, Some(at(1, 5)))], "purged"),
+        (vec![checkpoint(ten, None)], "purged"),
+        (vec![checkpoint(ten, ten), Record::Truncate { last: Some(at(1, 5)) }], "purged"),
+        (vec![checkpoint(highest, highest)], "highest index"),
+    ] {
+        let disk = MemoryDisk::new();
+        drop(open(&disk, plain()).unwrap());
+        let (mut content, mut checksum) = (Vec::new(), 0);
+        frame::SegmentHead { number: 1, first_sequence: 1, previous: 0 }.put(&mut content);
+        for (sequence, record) in (1..).zip(&records) {
+            checksum = frame::put_frame(&mut content, record, checksum, sequence, 0);
+        }
+        disk.set_content(&segment_path(dir(), 1), content);
+        disk.set_content(&mark_path(dir()), Vec::new());
+        let error = open(&disk, plain()).err().expect("it is refused");
+        assert!(matches!(&error, OpenError::Corrupt { what, .. } if what.contains(reason)), "{error}");
+    }
+}
+
+#[test]
 fn a_mark_that_is_no_mark_is_written_anew() {
     for content in [vec![0; 28], Vec::new(), vec![7; 90_000]] {
         let (disk, want) = three_segments();
@@ -786,6 +810,11 @@ fn live_and_crash(seed: u64) {
                     let saved = committed.len() - 1;
                     if let Step::Flushed(_) = flusher.step() {
                         committed_done = saved;
+                    }
+                    let inner = log.shared.lock();
+                    if inner.queue.is_empty() && inner.failure.is_none() {
+                        assert!(inner.entries.queued.is_empty(), "seed {seed}: a written entry still counts as queued");
+                        assert!(inner.entries.cache_bytes <= options.cache_bytes, "seed {seed}: the cache is too large");
                     }
                     continue;
                 }
