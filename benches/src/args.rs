@@ -109,7 +109,7 @@ pub(crate) fn seconds(text: &str) -> Result<f64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::servers::Via;
+    use crate::servers::{Maker, Via};
 
     #[test]
     fn the_command_line_is_consistent() {
@@ -136,5 +136,7 @@ mod tests {
         assert!(parsed(&["--audit"]).is_product() && parsed(&["--audit"]).scenarios().is_empty());
         assert_eq!(parsed(&["--audit", "--scenario", "failover"]).scenarios().len(), 1);
         assert!(Args::try_parse_from(["benches", "compare", "--grpc", "--tls"]).is_err());
+        assert_eq!(parsed(&[]).targets(), [Maker::Conclave, Maker::Openbao, Maker::Etcd]);
+        assert_eq!(parsed(&["--target", "conclave", "--baseline", "old"]).targets(), [Maker::Conclave, Maker::Baseline]);
     }
 }

@@ -182,6 +182,7 @@ async fn programs(args: &Compare) -> Result<Vec<(Maker, PathBuf)>> {
     for maker in args.targets() {
         let program = match maker {
             Maker::Conclave => Some(conclave::program(args.conclave.as_deref()).await?),
+            Maker::Baseline => args.baseline.as_deref().map(std::path::absolute).transpose().context("resolve --baseline")?,
             Maker::Openbao => servers::program(args.bao.as_deref(), "bao"),
             Maker::Etcd => servers::program(args.etcd.as_deref(), "etcd"),
         };
@@ -274,7 +275,7 @@ impl Cell {
     fn refusal(self, maker: Maker) -> Option<&'static str> {
         match maker.dialect() {
             _ if !self.operation.is_known_to(maker.dialect()) => Some("it has no such thing"),
-            _ if self.protocol == Protocol::Grpc && maker != Maker::Conclave => Some("it has no such API"),
+            _ if self.protocol == Protocol::Grpc && maker.dialect() != Dialect::Conclave => Some("it has no such API"),
             Dialect::Etcd if self.audit => Some("it has no audit"),
             _ => None,
         }

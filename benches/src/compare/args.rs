@@ -67,6 +67,9 @@ pub(crate) struct Compare {
     /// Conclave's program [default: built first, and taken from beside this one]
     #[arg(long, value_name = "FILE")]
     pub(crate) conclave: Option<PathBuf>,
+    /// Another build of Conclave, which gets a cluster and a column of its own: shows what a change has gained
+    #[arg(long, value_name = "FILE")]
+    pub(crate) baseline: Option<PathBuf>,
     /// Below each row, show how many answers took how long, the longest pauses of the disk and of a processor meanwhile, and the memory of a node afterwards
     #[arg(long)]
     pub(crate) histogram: bool,
@@ -81,8 +84,11 @@ pub(crate) struct Compare {
 impl Compare {
     /// Whose clusters, in the order of the columns.
     pub(crate) fn targets(&self) -> Vec<Maker> {
-        let all = [Maker::Conclave, Maker::Openbao, Maker::Etcd];
-        all.into_iter().filter(|maker| self.target.is_empty() || self.target.contains(maker)).collect()
+        let is_chosen = |maker: &Maker| match maker {
+            Maker::Baseline => self.baseline.is_some(),
+            _ => self.target.is_empty() || self.target.contains(maker),
+        };
+        [Maker::Conclave, Maker::Baseline, Maker::Openbao, Maker::Etcd].into_iter().filter(is_chosen).collect()
     }
 
     pub(crate) fn secrets(&self) -> u32 {

@@ -30,6 +30,7 @@ struct Bars {
 fn color(maker: Maker) -> RGBColor {
     match maker {
         Maker::Conclave => RGBColor(29, 78, 216),
+        Maker::Baseline => RGBColor(125, 166, 245),
         Maker::Openbao => RGBColor(180, 83, 9),
         Maker::Etcd => RGBColor(100, 116, 139),
     }

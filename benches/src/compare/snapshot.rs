@@ -79,7 +79,7 @@ pub(super) async fn restore(cluster: &mut Cluster, saved: Saved, processes: &mut
             let one_folder_seconds = restore_one_folder(&file).await?;
             (restore_all_folders(cluster, &file, processes).await?, Some(one_folder_seconds))
         }
-        Maker::Conclave | Maker::Openbao => (restore_by_api(cluster, &file, processes).await?, None),
+        Maker::Conclave | Maker::Baseline | Maker::Openbao => (restore_by_api(cluster, &file, processes).await?, None),
     };
     std::fs::remove_file(&file).with_context(|| format!("remove {}", file.display()))?;
     Ok(Snapshot { bytes, save_seconds, restore_seconds, one_folder_seconds })

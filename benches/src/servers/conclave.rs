@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result};
 
 use super::{Node, Site, addresses};
 
-/// Writes each node's configuration below the site's folder.
-pub(super) fn lay_out(program: &Path, site: &Site<'_>) -> Result<Vec<Node>> {
+/// Writes each node's configuration below the site's folder, in folders that are named after the cluster.
+pub(super) fn lay_out(cluster: &str, program: &Path, site: &Site<'_>) -> Result<Vec<Node>> {
     let (addresses, scheme) = (addresses(site.nodes)?, site.access.scheme());
     let members = addresses.iter().enumerate().fold(String::new(), |mut text, (at, [api, cluster])| {
         let number = at + 1;
@@ -19,7 +19,7 @@ pub(super) fn lay_out(program: &Path, site: &Site<'_>) -> Result<Vec<Node>> {
     });
     let node = |(at, [api, _]): (usize, &[_; 2])| {
         let (number, certs) = (at + 1, site.certs);
-        let mut node = Node::lay_out(site, format!("conclave-{number}"), program, *api)?;
+        let mut node = Node::lay_out(site, format!("{}-{number}", cluster.to_lowercase()), program, *api)?;
         let (data, config) = (node.data(), node.home.join("node.hcl"));
         let (ca, certificate, key) = (certs.join("ca.pem"), certs.join(format!("n{number}.pem")), certs.join(format!("n{number}-key.pem")));
         let listener = match site.access.authority() {
