@@ -293,6 +293,12 @@ impl Barrier {
         Ok(record.replaced_cluster_ids.iter().filter_map(|id| Uuid::from_slice(id).ok().map(ClusterId)).collect())
     }
 
+    /// The record of the last restore in this node's table. `None`: there was none, or the table cannot be read.
+    pub(crate) fn last_restore(&self) -> Option<stored::RestoredCluster> {
+        let table = self.inner.raft.local().ok()?;
+        records::read_restored(&*table).ok()?.map(|(record, _)| record)
+    }
+
     async fn restore_whole(
         &self,
         archive: BackupArchive,

@@ -113,6 +113,7 @@ impl Barrier {
         if !self.is_sealed() {
             return self.enter_share_while_open(share, options).await;
         }
+        let forced_restore = self.last_restore().filter(|restore| restore.unfinished);
         let entered = self.enter(Purpose::Unseal, share, options).await?;
         let progress = entered.progress;
         if progress.open {
@@ -120,6 +121,10 @@ impl Barrier {
             let mut open = self.watch_open();
             let opened = tokio::time::timeout(HAND_OVER_WAIT, open.wait_for(|open| *open)).await;
             if opened.is_err() {
+                // An undo puts the record of the restore before back.
+                if forced_restore.zip(self.last_restore()).is_some_and(|(forced, last)| forced.id != last.id) {
+                    return Err(ShareError::SnapshotChanged);
+                }
                 tracing::warn!("the coordinator is open, but has not handed the keys over yet");
             }
         }

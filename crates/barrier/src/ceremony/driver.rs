@@ -105,6 +105,12 @@ pub enum ShareError {
     /// Somebody has thrown away the shares that had come, and this node did not hear of it.
     #[error("the shares that had come were thrown away meanwhile, and this one with them: enter it again")]
     ResetMeanwhile,
+    /// A quorum of a restored snapshot's shares came, and its keys did not authenticate it.
+    #[error(
+        "the shares are right, but the restored snapshot was changed after it was saved: the records that it had replaced are back \
+         (unseal with the shares from before the restore)"
+    )]
+    SnapshotChanged,
     /// The records cannot be read.
     #[error("read the seal record")]
     Record(#[from] RecordError),

@@ -482,6 +482,7 @@ fn share_failure(error: &ShareError) -> Failure {
         | ShareError::Malformed(_)
         | ShareError::SealedMeanwhile
         | ShareError::ResetMeanwhile
+        | ShareError::SnapshotChanged
         | ShareError::CannotLeaveOut(_)
         | ShareError::NoMember(_)
         | ShareError::Refused(_) => Failure::Ceremony(error.to_string()),

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barrier::{Barrier, CommitError, Name, Plan, Reencryption, ReencryptionState, RestoreError, UndoError};
+use barrier::{Barrier, CommitError, Name, Plan, Reencryption, ReencryptionState, RestoreError, ShareError, UndoError};
 use crypto::{SecretBytes, Share};
 use sim::cluster::Cluster;
 use sim::dice::Dice;
@@ -443,6 +443,30 @@ fn a_changed_snapshot_that_is_forced_costs_no_record() {
         await_no_leavings(&cluster).await;
         check_end(&mut cluster).await;
     });
+}
+
+#[test]
+fn the_last_share_holder_is_told_that_a_forced_snapshot_was_changed() {
+    for at in 0..3 {
+        simulated(async {
+            let mut cluster = open(&mut Dice::new(6)).await;
+            let asked = barrier(&cluster, 0);
+            let mut changed = archive(&asked, &saved(&cluster).await).expect("it is whole");
+            changed.sealed[0] ^= 1;
+            asked.restore(changed, true, "a test", CancellationToken::new()).await.expect("that is what force is for");
+            sleep(Duration::from_secs(2)).await;
+            let node = barrier(&cluster, at);
+            let threshold = node.status().await.expect("it can be read").quorum.expect("it is initialized").threshold();
+            let mut answers = Vec::new();
+            for bytes in &cluster.shares()[..threshold.into()] {
+                answers.push(node.enter_share(Share::from_bytes(bytes).expect("it is one"), false).await);
+            }
+            assert!(matches!(answers.pop(), Some(Err(ShareError::SnapshotChanged))), "at node {at}");
+            assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+            cluster.heal().await.expect("the records that were replaced are back, and open");
+            check_end(&mut cluster).await;
+        });
+    }
 }
 
 /// The wrong file, of which nobody has the shares.

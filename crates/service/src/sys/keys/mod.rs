@@ -123,6 +123,7 @@ pub fn is_share_refused(error: &ShareError) -> bool {
         | ShareError::UnknownPurpose
         | ShareError::SealedMeanwhile
         | ShareError::ResetMeanwhile
+        | ShareError::SnapshotChanged
         | ShareError::CannotLeaveOut(_)
         | ShareError::NoMember(_)
         | ShareError::Record(_)
@@ -237,6 +238,7 @@ fn of_share(error: &ShareError) -> Error {
         | ShareError::UnknownPurpose
         | ShareError::SealedMeanwhile
         | ShareError::ResetMeanwhile
+        | ShareError::SnapshotChanged
         | ShareError::CannotLeaveOut(_)
         | ShareError::NoMember(_)
         | ShareError::Refused(_) => Error::Invalid(error.to_string()),
