@@ -111,7 +111,7 @@ fn build(package: &str) -> Result<()> {
 }
 
 /// Fails when the two classes of inputs of a check take different numbers of instructions, or when those of a control take the same.
-fn leaks(program: &Path) -> Result<()> {
+pub(crate) fn leaks(program: &Path) -> Result<()> {
     let listed = output(Command::new(program).arg("list"))?;
     let checks: Vec<(&str, bool)> =
         listed.lines().filter_map(|line| line.split_once('\t')).map(|(name, kind)| (name, !kind.is_empty())).collect();

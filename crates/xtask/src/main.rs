@@ -8,9 +8,11 @@ mod instructions;
 mod ledger;
 mod mutants;
 mod package;
+mod pgo;
 mod planted;
 mod prove;
 mod tidy;
+mod toolchain;
 mod tree_copy;
 
 use std::env;
@@ -34,6 +36,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
                     small changes to a crate, of which its tests must catch as many as can be (takes cargo-mutants): each N-th, from the K-th
   package [--binary FILE] [--out FOLDER]
                     a static binary as .tar.gz and .deb, the same bytes from the same commit (docs/operate/install.md)
+  pgo               a faster binary, optimised by a profile of the benchmark: target/pgo/conclave (docs/operate/install.md)
   prove FAULT ROUNDS [SEED]
                     breaks clusters so often, and writes down what came of it (docs/reliability-ledger.md); FAULT: a test of tests/faults, or
                     `histories` for the simulated cluster
@@ -56,6 +59,7 @@ fn main() -> ExitCode {
         ["planted", names @ ..] => planted::run(names),
         ["mutants", rest @ ..] => mutants::run(rest),
         ["package", rest @ ..] => package::run(rest),
+        ["pgo"] => pgo::run(),
         ["prove", rest @ ..] => prove::run(rest),
         ["instructions", rest @ ..] => instructions::run(rest),
         ["api", rest @ ..] => api::run(rest),
@@ -144,6 +148,20 @@ fn run_with(program: &str, arguments: &[&str], environment: &[(&str, &str)]) -> 
         bail!("{shown}: {status}");
     }
     Ok(())
+}
+
+/// What a program prints, without the line end.
+fn output(program: &str, arguments: &[&str]) -> Result<String> {
+    let output = command(program).args(arguments).output().with_context(|| format!("{program} does not start (is it installed?)"))?;
+    if !output.status.success() {
+        bail!("{program} {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
+    }
+    Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
+}
+
+/// Fails if `program` is not installed, and names the Debian package that has it.
+fn require(program: &str, package: &str) -> Result<()> {
+    output(program, &["--version"]).map(drop).with_context(|| format!("{program} is missing (apt-get install {package})"))
 }
 
 /// A command that does not know of us. `cargo run` tells its program of the package it runs, and build scripts (ring's) ask to be run again

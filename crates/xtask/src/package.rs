@@ -4,11 +4,11 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use crate::{ROOT, command, run_with, target};
+use crate::toolchain::Toolchain;
+use crate::{ROOT, output, require, run_with, target};
 
 const USAGE: &str = "usage: cargo xtask package [--binary FILE] [--out FOLDER]";
 /// Programs that are called, and the Debian packages that have them.
@@ -63,10 +63,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         bail!("{USAGE}");
     }
     for (program, package) in NEEDS {
-        if !Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success())
-        {
-            bail!("{program} is missing: apt-get install {package}");
-        }
+        require(program, package)?;
     }
     let epoch = output("git", &["-C", ROOT, "log", "-1", "--format=%ct"])?;
     let binary = binary.map_or_else(|| build(&epoch), Ok)?;
@@ -114,10 +111,7 @@ fn build(epoch: &str) -> Result<PathBuf> {
     let flags = |option: &str| places.iter().map(|(from, to)| format!("{option}={from}={to}")).collect::<Vec<_>>();
     let rust = [flags("--remap-path-prefix"), vec!["-Ctarget-feature=+crt-static".to_owned()]].concat().join("\x1f");
     let c = flags("-ffile-prefix-map").join(" ");
-    let host = output("rustc", &["-vV"])?
-        .lines()
-        .find_map(|line| line.strip_prefix("host: ").map(str::to_owned))
-        .context("rustc names no host")?;
+    let host = Toolchain::find()?.host;
     // With a target, build scripts and macros are built without these flags, and stay dynamic.
     let arguments =
         ["build", "--locked", "--release", "--package", "cli", "--bin", "conclave", "--target", &host, "--target-dir", &text(&target)];
@@ -166,13 +160,4 @@ fn text(path: &Path) -> String {
 
 fn call(program: &str, arguments: &[&str], epoch: &str) -> Result<()> {
     run_with(program, arguments, &[("SOURCE_DATE_EPOCH", epoch)])
-}
-
-/// What a program prints, without the line end.
-fn output(program: &str, arguments: &[&str]) -> Result<String> {
-    let output = command(program).args(arguments).output().with_context(|| format!("{program} does not start (is it installed?)"))?;
-    if !output.status.success() {
-        bail!("{program} {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
-    }
-    Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }
