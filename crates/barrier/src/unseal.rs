@@ -121,7 +121,7 @@ impl Barrier {
             let mut open = self.watch_open();
             let opened = tokio::time::timeout(HAND_OVER_WAIT, open.wait_for(|open| *open)).await;
             if opened.is_err() {
-                // An undo puts the record of the restore before back.
+                // Undoing a restore brings back the previous restore's record, which has another id.
                 if forced_restore.zip(self.last_restore()).is_some_and(|(forced, last)| forced.id != last.id) {
                     return Err(ShareError::SnapshotChanged);
                 }
