@@ -121,3 +121,27 @@ async fn rot_in_a_running_node_is_found_named_and_mended() {
     assert_eq!(check.expect_code(0).json()["data"]["equal"], true);
     cluster.assert_sound();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_are_removed_under_a_running_node_are_noticed_and_nothing_is_lost() {
+    let mut cluster = Cluster::builder().open().await;
+    let load = Load::start(&cluster, 2);
+    sleep(Duration::from_secs(2)).await;
+    let report = load.stop().await;
+    let victim = (cluster.leader().await + 1) % 3;
+    // The repair of the log makes the first snapshot.
+    for (folder, suffix) in [("log", ".log"), ("snapshots", ".snapshot")] {
+        let from = cluster.nodes[victim].trace().len();
+        let path = first_in(&cluster.nodes[victim].data_dir.join(folder), suffix);
+        fs::remove_file(&path).unwrap();
+        await_found(&cluster, victim, from, &path.file_name().unwrap().to_string_lossy(), "repaired: the damaged part").await;
+    }
+    let from = cluster.nodes[victim].trace().len();
+    cluster.nodes[victim].kill();
+    cluster.restart(victim).await;
+    cluster.await_caught_up(victim, FOUND_MAX).await;
+    cluster.unseal_at(&[victim]).await;
+    assert!(!cluster.nodes[victim].trace()[from..].contains("moved aside"), "its own files were enough");
+    report.assert_all_kept(&cluster.client_at(victim)).await;
+    cluster.assert_sound();
+}

@@ -127,6 +127,7 @@ impl ApplyObserver {
         if effect == EpochEffect::Wiped {
             let sealed = Entry::new(Act::Sealed { scope: SealScope::Cluster });
             self.record(sealed.outcome("done by an entry in the log: a seal at another node, a forced restore or its undoing"));
+            tracing::info!(epoch, "sealed by an entry in the log");
         }
     }
 }

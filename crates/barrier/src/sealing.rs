@@ -194,6 +194,7 @@ impl Barrier {
         if self.keys().seal_on_purpose() {
             self.feed(Event::Sealed);
             self.journal(Entry::new(Act::Sealed { scope: SealScope::Cluster }).caller(caller));
+            tracing::info!(from = %caller, "sealed by a member");
         } else if !self.ceremony().progress(Purpose::Unseal).numbers.is_empty() {
             self.wipe();
             self.journal(Entry::new(Act::CeremonyReset).caller(caller).outcome("done, as the cluster was sealed"));

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barrier::Barrier;
-use raft::{Raft, Scrubbed};
+use raft::{Raft, Scrubbed, Symptom};
 use storage::disk::read_whole;
 use storage::journal::{FILE_BYTES_MAX, FileFault, LINE_BYTES_MAX, Verifier, file_number};
 use storage::{DataDir, Disk};
@@ -24,7 +24,7 @@ use crate::peers::Peering;
 const BYTES_PER_SECOND: u64 = 32 << 20;
 /// The first pass begins so long after the start, or after the interval, if that is shorter: a start reads all but snapshots by itself.
 const FIRST_AFTER: Duration = Duration::from_secs(600);
-/// How often the table is asked whether it has found damage.
+/// How often the node looks for missing files, and for damage that a read has found.
 const DAMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a leader that gives up what it has waits for another to lead.
 const STEP_DOWN_MAX: Duration = Duration::from_secs(3);
@@ -45,29 +45,31 @@ type Faults = Vec<(String, bool)>;
 impl Scrubber {
     /// Scrubs until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let (mut pause, mut is_damage_known) = (self.interval.min(FIRST_AFTER), false);
+        let (mut pause, mut known) = (self.interval.min(FIRST_AFTER), Vec::new());
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
                 // Damage that the last pass has left as it is starts no other.
-                () = self.found_damage(), if !is_damage_known => {}
+                () = self.new_symptom(&known) => {}
             }
             pause = self.interval;
             // A node that is being fed has nothing at rest yet.
             if self.raft.takes_part() {
+                let before = self.raft.symptoms().await;
                 let Some(()) = self.pass().await else { return };
-                is_damage_known = self.raft.has_found_damage();
+                known = self.raft.symptoms().await;
+                known.retain(|symptom| before.contains(symptom));
             }
         }
     }
 
-    /// Waits until a read or a merge has found damage in the table.
-    async fn found_damage(&self) {
+    /// Waits until there is a sign of damage that is not among the `known` ones.
+    async fn new_symptom(&self, known: &[Symptom]) {
         loop {
             tokio::time::sleep(DAMAGE_CHECK_INTERVAL).await;
-            if self.raft.has_found_damage() {
+            if self.raft.symptoms().await.iter().any(|symptom| !known.contains(symptom)) {
                 return;
             }
         }

@@ -161,7 +161,7 @@ impl Raft {
         }
         self.core.tasks.join().await;
         if let Err(error) = self.core.replica.close().await {
-            tracing::error!(%error, "cannot close the table");
+            tracing::error!(error = &error as &dyn std::error::Error, "cannot close the table");
         }
     }
 }

@@ -66,7 +66,7 @@ pub use raft_runtime::{RaftRuntime, build_runtime};
 pub use read_index::{ReadConsistency, ReadError};
 pub use rejoin::BeginError;
 pub use replica::compaction::{self, Compaction, Sizes};
-pub use replica::scrub::{Fault, Scrub, Scrubbed};
+pub use replica::scrub::{Fault, Scrub, Scrubbed, Symptom};
 pub use runtime::dangerous_seed_election_jitter;
 pub use scratch::{Scratch, ScratchTable};
 pub use start::{Flushing, Parts, StartError, Timing};

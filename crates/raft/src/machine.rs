@@ -133,6 +133,7 @@ impl Machine {
             && let Some(mut reader) = snapshots.store().reader().map_err(OpenError::Snapshot)?
         {
             LevelRecord::of_snapshot(&reader)?.check(level.known)?;
+            tracing::info!("{}: rebuilding it from snapshot and log", standing(&table.applied().position));
             table.replace(&mut reader).map_err(OpenError::Restore)?;
         }
         if let Some(kept) = kept {

@@ -22,7 +22,7 @@ use self::hasher::Hasher;
 use crate::backup_archive::PackError;
 use crate::batch::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::codec::{POSITION_BYTES, Reader, common_prefix_bytes, length_field, put_position};
-use crate::disk::{Disk, DiskFile, OpenMode, TEMPORARY_SUFFIX, UNSYNCED_BYTES_MAX, remove_temporary};
+use crate::disk::{Disk, DiskFile, OpenMode, TEMPORARY_SUFFIX, UNSYNCED_BYTES_MAX, is_missing, remove_temporary};
 use crate::gzip::{GzipWriter, REPEAT_BYTES_MIN, REPEAT_DISTANCE_MAX, Repeat};
 use crate::hash::StateHash;
 use crate::scrub::{IoThrottle, Stopped};
@@ -146,14 +146,9 @@ pub struct SnapshotStore {
 }
 
 struct Inner {
-    current: Option<Current>,
+    /// Kept open, so that it can still be sent after another program has removed it.
+    current: Option<SnapshotSource>,
     temporary_next: u64,
-}
-
-#[derive(Clone)]
-struct Current {
-    info: SnapshotInfo,
-    path: PathBuf,
 }
 
 impl SnapshotStore {
@@ -168,13 +163,13 @@ impl SnapshotStore {
         for name in disk.list(dir).map_err(io)?.into_iter().filter(|name| name.ends_with(SUFFIX)) {
             let path = dir.join(name);
             let file = open_file(&*disk, &path)?;
-            let info = Scan::start(file, &path, Pass::first())?.info()?;
+            let info = Scan::start(Arc::clone(&file), &path, Pass::first())?.info()?;
             let whole = file_bytes(&info.applied);
             if info.file_bytes != whole {
                 let what = if info.file_bytes < whole { "it is cut short" } else { "bytes after the trailer" };
                 return Err(SnapshotError::Corrupt { file: path, offset: whole.min(info.file_bytes), what });
             }
-            found.push(Current { info, path });
+            found.push(SnapshotSource { file, path, info });
         }
         found.sort_by_key(|current| current.info.applied.position);
         let current = found.pop();
@@ -242,7 +237,7 @@ impl SnapshotStore {
 
     /// Opens the kept snapshot and verifies all of it.
     pub fn reader(&self) -> Result<Option<SnapshotReader>, SnapshotError> {
-        let Some(SnapshotSource { file, path, .. }) = self.source()? else { return Ok(None) };
+        let Some(SnapshotSource { file, path, .. }) = self.reopen()? else { return Ok(None) };
         SnapshotReader::verify(file, path, Pass::first()).map(Some)
     }
 
@@ -251,7 +246,7 @@ impl SnapshotStore {
     /// # Errors
     /// [`VerifyError::Damaged`] with file and offset.
     pub fn verify(&self, pace: &IoThrottle) -> Result<bool, VerifyError> {
-        let Some(SnapshotSource { file, path, info }) = self.source()? else { return Ok(false) };
+        let Some(SnapshotSource { file, path, info }) = self.reopen()? else { return Ok(false) };
         file.forget_cached();
         let mut scan = Scan::start(file, &path, Pass::first())?;
         loop {
@@ -270,22 +265,32 @@ impl SnapshotStore {
 
     /// Puts a snapshot of `view` in the place of the kept one, which is damaged and goes to `aside`, a folder.
     pub fn renew(&self, view: &dyn TableView, aside: &Path) -> Result<SnapshotInfo, CreateError> {
-        if let Some(path) = self.current_path()
+        if let Some(SnapshotSource { file, path, .. }) = self.source()
             && let Some(name) = path.file_name()
         {
             let io = |source| SnapshotError::Io { file: path.clone(), source };
             // Under both names until the new one is there: one is always kept.
-            let (from, to) = (open_file(&*self.disk, &path)?, aside.join(name));
-            copy(&*self.disk, &*from, &to).map_err(io)?;
+            copy(&*self.disk, &*file, &aside.join(name)).map_err(io)?;
         }
         self.create(view)
     }
 
     /// The kept snapshot's bytes, to be sent. It stays readable when a newer one takes its place.
-    pub fn source(&self) -> Result<Option<SnapshotSource>, SnapshotError> {
+    pub fn source(&self) -> Option<SnapshotSource> {
+        self.lock().current.clone()
+    }
+
+    /// The file of the kept snapshot, if another program has removed it.
+    pub fn missing_file(&self) -> Option<PathBuf> {
+        let _keeping = self.keeping.lock().expect(LOCK);
+        self.current_path().filter(|path| is_missing(&*self.disk, path))
+    }
+
+    /// Opens the kept snapshot by its name, as the next start would.
+    fn reopen(&self) -> Result<Option<SnapshotSource>, SnapshotError> {
         // Opened under the lock, so that it is not replaced and removed in between.
         let inner = self.lock();
-        let Some(Current { info, path }) = inner.current.clone() else { return Ok(None) };
+        let Some(SnapshotSource { info, path, .. }) = inner.current.clone() else { return Ok(None) };
         Ok(Some(SnapshotSource { file: open_file(&*self.disk, &path)?, path, info }))
     }
 
@@ -317,7 +322,7 @@ impl SnapshotStore {
         self.disk.rename(&temporary.path, &path).map_err(io)?;
         temporary.armed.store(false, std::sync::atomic::Ordering::Release);
         self.disk.sync_dir(&self.dir).map_err(io)?;
-        let old = self.lock().current.replace(Current { info, path: path.clone() });
+        let old = self.lock().current.replace(SnapshotSource { file: Arc::clone(&temporary.file), path: path.clone(), info });
         if let Some(old) = old.filter(|old| old.path != path) {
             self.disk.discard(&old.path).map_err(io)?;
             self.disk.sync_dir(&self.dir).map_err(io)?;
@@ -332,7 +337,14 @@ impl SnapshotStore {
             inner.temporary_next
         };
         let path = self.dir.join(format!("incoming-{number}{TEMPORARY_SUFFIX}"));
-        let file = self.disk.open(&path, OpenMode::Create).map_err(|source| SnapshotError::Io { file: path.clone(), source })?;
+        let create = || {
+            // Not if the whole data folder is gone: its volume may have been unmounted.
+            if is_missing(&*self.disk, &self.dir) && self.disk.exists(crate::disk::parent(&self.dir))? {
+                self.disk.create_dir_all(&self.dir)?;
+            }
+            self.disk.open(&path, OpenMode::Create)
+        };
+        let file = create().map_err(|source| SnapshotError::Io { file: path.clone(), source })?;
         Ok(Temporary { disk: Arc::clone(&self.disk), file, path, written: 0, is_read_soon: true, armed: true.into() })
     }
 
@@ -588,6 +600,7 @@ impl Receiver {
 }
 
 /// The bytes of a snapshot file, to be sent.
+#[derive(Clone)]
 pub struct SnapshotSource {
     file: Arc<dyn DiskFile>,
     path: PathBuf,

@@ -213,7 +213,7 @@ impl Compactor {
             let Some(result) = self.on_table(|table| table.flush()).await else { return };
             if let Err(error) = result {
                 // A later sync could report success although data is lost: the process ends, and the next one rebuilds the table.
-                tracing::error!(%error, "cannot make the table durable");
+                tracing::error!(error = &error as &dyn std::error::Error, "cannot make the table durable");
                 if self.raft.shutdown().await.is_err() {
                     tracing::warn!("raft did not stop cleanly");
                 }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,9 @@ use crate::tasks::Tasks;
 /// Time limit of a repair of the log: for the snapshot up to which it is purged, and for the purge.
 const PURGE_MAX: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a purged log is verified before its repair counts as failed, and the pause after each time.
+const REMOVAL_CHECKS_MAX: usize = 5;
+const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Damage on the disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +69,17 @@ struct Damage {
     log: Option<String>,
     snapshot: Option<String>,
     table: Option<String>,
+    /// A file of the table is gone. The table is not given up for that: its open files may be the last copy.
+    removed_from_table: Option<String>,
+}
+
+/// A sign of damage that is known without a scrub.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Symptom {
+    /// A read or a merge has found a damaged block of the table.
+    BadBlock,
+    /// Another program has removed this file.
+    MissingFile(PathBuf),
 }
 
 fn chain(error: &(dyn Error + 'static)) -> String {
@@ -84,12 +99,20 @@ impl Replica {
             Err(SnapshotError::Stopped(_)) => return None,
             Err(error @ SnapshotError::Damaged(_)) => Some(chain(&error)),
         };
-        let table = match self.table.scrub(throttle) {
+        let scrubbed = self.table.scrub(throttle);
+        let removed_from_table = self.table.missing_file().map(|file| format!("table: {} is missing", file.display()));
+        let table = match scrubbed {
             Ok(()) => None,
             Err(TableError::Stopped(_)) => return None,
+            Err(TableError::File(_)) if removed_from_table.is_some() && !self.table.has_found_damage() => None,
             Err(error @ (TableError::File(_) | TableError::Read(_))) => Some(format!("table: {}", chain(&error))),
         };
-        Some(Damage { log, snapshot, table })
+        Some(Damage { log, snapshot, table, removed_from_table })
+    }
+
+    fn symptoms(&self) -> Vec<Symptom> {
+        let missing = [self.log.missing_file(), self.snapshots.store().missing_file(), self.table.missing_file()];
+        missing.into_iter().flatten().map(Symptom::MissingFile).chain(self.table.has_found_damage().then_some(Symptom::BadBlock)).collect()
     }
 
     /// Makes a snapshot of all that is applied and purges the log up to it, so that its damaged part is not needed. Returns whether that part is gone.
@@ -124,8 +147,17 @@ impl Replica {
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
-        let log = self.log.clone();
-        blocking(move || Ok(log.verify(&IoThrottle::unbounded()).is_ok())).await.unwrap_or(false)
+        // The flusher removes the purged files one by one.
+        for _ in 0..REMOVAL_CHECKS_MAX {
+            let log = self.log.clone();
+            if blocking(move || Ok(log.verify(&IoThrottle::unbounded()).is_ok())).await.unwrap_or(false) {
+                return true;
+            }
+            if !tasks.sleep(REMOVAL_PAUSE).await {
+                break;
+            }
+        }
+        false
     }
 
     /// Makes the kept snapshot again from the table. The damaged one is moved aside.
@@ -153,9 +185,10 @@ impl Replica {
 }
 
 impl Raft {
-    /// Whether the table has found damage while it was used: a [`Raft::scrub`] should not wait for its time then.
-    pub fn has_found_damage(&self) -> bool {
-        self.core.replica.table.has_found_damage()
+    /// Looks for signs of damage without reading any file. A new one is a reason for a [`Raft::scrub`].
+    pub async fn symptoms(&self) -> Vec<Symptom> {
+        let replica = self.core.replica.clone();
+        blocking(move || Ok(replica.symptoms())).await.unwrap_or_default()
     }
 
     /// Reads log, snapshot and table, at most `bytes_per_second` (`None`: without a limit), and repairs what can be repaired while the node runs.
@@ -167,9 +200,9 @@ impl Raft {
         let stop = tasks.stop_token();
         let throttle = Arc::new(IoThrottle::new(bytes_per_second, move || stop.is_cancelled()));
         let (reading, pace) = (replica.clone(), Arc::clone(&throttle));
-        let Damage { log, snapshot, table } = blocking(move || Ok(reading.verify(&pace))).await.ok().flatten()?;
+        let Damage { log, snapshot, table, removed_from_table } = blocking(move || Ok(reading.verify(&pace))).await.ok().flatten()?;
         let mut scrub = Scrub { bytes: throttle.bytes(), ..Scrub::default() };
-        for what in [&log, &snapshot, &table].into_iter().flatten() {
+        for what in [&log, &snapshot, &table, &removed_from_table].into_iter().flatten() {
             tracing::error!(what, "data on the disk is damaged");
         }
         let has_space = !data_folder.is_full();
@@ -195,6 +228,7 @@ impl Raft {
             let mended = has_space && replica.purge_damage(raft, cluster, tasks).await;
             scrub.faults.push(Fault { what, mended });
         }
+        scrub.faults.extend(removed_from_table.map(|what| Fault { what, mended: false }));
         for Fault { what, mended } in &scrub.faults {
             match mended {
                 true => tracing::warn!(what, "repaired: the damaged part was made again, or is no longer needed"),

@@ -61,7 +61,7 @@ impl Snapshots {
 
     /// The kept snapshot, ready to be sent.
     pub(crate) fn current(&self) -> io::Result<Option<OpenraftSnapshot>> {
-        let Some(source) = self.store.source().map_err(io::Error::other)? else {
+        let Some(source) = self.store.source() else {
             return Ok(None);
         };
         let meta = meta(source.info())?;

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::reclaim::{InUse, Reclaimer, Removed, STEP_BYTES};
-use super::{Disk, DiskFile, DiskLock, OpenMode, parent};
+use super::{Disk, DiskFile, DiskLock, OpenMode, parent, remove_if_present};
 
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
@@ -94,7 +94,7 @@ impl Disk for FsDisk {
     fn discard(&self, path: &Path) -> io::Result<()> {
         // While this handle is open, removing the name frees nothing.
         let file = OpenOptions::new().write(true).custom_flags(NO_FOLLOW).open(path);
-        self.remove(path)?;
+        remove_if_present(self, path)?;
         if let Ok(file) = file
             && file.metadata().is_ok_and(|metadata| metadata.len() > STEP_BYTES)
             && let Ok(removed) = Removed::new(file, path)

@@ -51,8 +51,9 @@ pub trait Disk: Send + Sync + 'static {
     /// Removes a file that may be large, and may free its space later, so that the syncs of other files do not wait for that.
     ///
     /// Handles of this process stay usable. Another process that has the file open may find it cut short, so this is not for files that are made for others.
+    /// A file that is already gone is not an error.
     fn discard(&self, path: &Path) -> io::Result<()> {
-        self.remove(path)
+        remove_if_present(self, path)
     }
     /// Makes all creates, renames and removes in a folder durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
@@ -143,6 +144,15 @@ pub fn read_whole(disk: &dyn Disk, path: &Path, bytes_max: usize) -> io::Result<
     let mut bytes = vec![0; length];
     file.read_exact_at(&mut bytes, 0)?;
     Ok(bytes)
+}
+
+fn remove_if_present(disk: &(impl Disk + ?Sized), path: &Path) -> io::Result<()> {
+    disk.remove(path).or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+/// Whether a file is certainly gone. A disk that cannot answer fails the next write or scrub.
+pub(crate) fn is_missing(disk: &dyn Disk, path: &Path) -> bool {
+    disk.exists(path).is_ok_and(|exists| !exists)
 }
 
 /// Removes what was being written in a folder when the process last ended.

@@ -163,14 +163,14 @@ impl Flusher {
 
     /// Removes segments whose entries are all durably purged: one, and more only while no call waits. The next round goes on with the rest.
     fn trim(&mut self) -> Result<(), WriteError> {
-        while let Some(number) = self.writer.remove_purged()? {
-            let mut inner = self.shared.lock();
-            let segment = inner.segments.remove(&number);
-            self.writer.publish(&mut inner);
-            let is_waited_for = !inner.queue.is_empty();
-            // Closing a removed file may free its blocks, which must not happen under the lock.
-            drop((inner, segment));
-            if is_waited_for {
+        while let Some(purged) = self.writer.take_purged()? {
+            {
+                let mut inner = self.shared.lock();
+                self.writer.publish(&mut inner);
+                inner.segments.remove(&purged.number);
+            }
+            self.writer.remove(purged)?;
+            if !self.shared.lock().queue.is_empty() {
                 break;
             }
         }
@@ -376,8 +376,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes the oldest segment if all its entries are durably purged, and returns its number.
-    pub(super) fn remove_purged(&mut self) -> Result<Option<u32>, WriteError> {
+    /// Takes the oldest segment out of the log if all its entries are durably purged. The caller passes it to [`Writer::remove`].
+    pub(super) fn take_purged(&mut self) -> Result<Option<SegmentState>, WriteError> {
         let purged = self.checkpoint.purged.map(|purged| purged.index);
         let current = self.current();
         if current.bytes >= EMPTIED_BYTES_MIN && current.index_max.is_some() && current.index_max <= purged {
@@ -386,11 +386,14 @@ impl Writer {
         if self.segments.len() == 1 || self.segments[0].index_max > purged {
             return Ok(None);
         }
-        let SegmentState { number, segment, .. } = self.segments.pop_front().expect("there are two");
+        Ok(self.segments.pop_front())
+    }
+
+    /// Removes a segment's file, durably.
+    pub(super) fn remove(&self, SegmentState { segment, .. }: SegmentState) -> Result<(), WriteError> {
         // One by one, so that a crash leaves no gap between those that are left.
         let removed = self.disk.discard(&segment.path).and_then(|()| self.disk.sync_dir(&self.dir));
-        removed.map_err(|source| WriteError { file: segment.path.clone(), source })?;
-        Ok(Some(number))
+        removed.map_err(|source| WriteError { file: segment.path.clone(), source })
     }
 
     /// Shows readers what changed.

@@ -23,7 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use types::{Index, Position, Term};
 
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, is_missing};
 use crate::scrub::{IoThrottle, Stopped};
 use frame::{ENTRY_HEAD_BYTES, FRAME_HEAD_BYTES, FrameHead, Record, frame_is_intact};
 use locations::{Location, Locations};
@@ -224,6 +224,7 @@ impl Drop for OpenHandle {
 
 /// What handles and flusher share.
 struct Shared {
+    disk: Arc<dyn Disk>,
     inner: Mutex<Inner>,
     /// Told when something was queued or the log was closed.
     queued: Condvar,
@@ -447,7 +448,7 @@ impl Log {
             stats: LogStats { bytes, segments: opened.segments.len() as u64, ..LogStats::default() },
             cache_bytes_max: options.cache_bytes,
         };
-        let shared = Arc::new(Shared { inner: Mutex::new(inner), queued: Condvar::new() });
+        let shared = Arc::new(Shared { disk, inner: Mutex::new(inner), queued: Condvar::new() });
         let flusher = Flusher::new(Arc::clone(&shared), opened.writer);
         Ok((Log { _open: Arc::new(OpenHandle(Arc::clone(&shared))), shared }, flusher))
     }
@@ -562,13 +563,25 @@ impl Log {
     /// Appends go on meanwhile.
     ///
     /// # Errors
-    /// [`VerifyError::Damaged`] with file and offset of the first bad frame.
+    /// [`VerifyError::Damaged`] with file and offset of the first bad frame, or with the first missing file.
     pub fn verify(&self, pace: &IoThrottle) -> Result<(), VerifyError> {
+        if let Some(file) = self.missing_file() {
+            return Err(OpenError::Missing { file }.into());
+        }
         let (segments, last_bytes) = {
             let inner = self.shared.lock();
             (inner.segments.iter().map(|(number, segment)| (*number, Arc::clone(segment))).collect::<Vec<_>>(), inner.last_bytes)
         };
         open::verify(&segments, last_bytes, pace)
+    }
+
+    /// The oldest segment that another program has removed. Its entries stay readable until the process ends.
+    pub fn missing_file(&self) -> Option<PathBuf> {
+        let segments = self.shared.lock().segments.clone();
+        // The flusher takes a segment off the list before it removes the file.
+        let is_listed = |number| self.shared.lock().segments.contains_key(number);
+        let missing = segments.iter().find(|(number, segment)| is_missing(&*self.shared.disk, &segment.path) && is_listed(*number));
+        missing.map(|(_, segment)| segment.path.clone())
     }
 
     /// Counts and sizes.

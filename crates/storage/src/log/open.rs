@@ -78,7 +78,9 @@ pub(super) fn open(disk: &Arc<dyn Disk>, dir: &Path, options: &LogOptions) -> Re
         writer.roll()?;
     }
     writer.write_mark()?;
-    while writer.remove_purged()?.is_some() {}
+    while let Some(purged) = writer.take_purged()? {
+        writer.remove(purged)?;
+    }
     writer.counts = Counts::default();
     let shared = |state: &SegmentState| OpenedSegment {
         number: state.number,

@@ -967,3 +967,19 @@ fn what_rots_in_a_running_log_is_found_and_named() {
     let (log, _flusher) = open(&disk, small(300)).unwrap();
     assert_eq!((log.vote(), all(&log)), (vote, entries(1, 10..11)));
 }
+
+#[test]
+fn a_segment_that_is_removed_under_an_open_log_is_reported_until_it_is_purged() {
+    let disk = MemoryDisk::new();
+    let (log, mut flusher) = open(&disk, small(200)).unwrap();
+    now(&mut flusher, |done| log.append(entries(1, 0..20), done)).unwrap();
+    assert_eq!(log.missing_file(), None);
+    disk.remove(&segment_path(dir(), 2)).unwrap();
+    assert_eq!(log.missing_file(), Some(segment_path(dir(), 2)));
+    assert!(matches!(log.verify(&IoThrottle::unbounded()), Err(VerifyError::Damaged(OpenError::Missing { .. }))));
+    now(&mut flusher, |done| log.purge_through(at(1, 15), done)).unwrap();
+    assert!(log.failure().is_none());
+    log.verify(&IoThrottle::unbounded()).unwrap();
+    close(log, flusher);
+    assert_eq!(all(&open(&disk, small(200)).unwrap().0), entries(1, 16..20));
+}

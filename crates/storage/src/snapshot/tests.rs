@@ -59,7 +59,7 @@ fn equal_tables_give_equal_files_which_are_kept_over_a_crash() {
 #[test]
 fn an_empty_table_has_a_snapshot_too() {
     let store = open(&MemoryDisk::new());
-    assert!(store.current().is_none() && store.reader().unwrap().is_none() && store.source().unwrap().is_none());
+    assert!(store.current().is_none() && store.reader().unwrap().is_none() && store.source().is_none());
     store.create(&*MemoryTable::new().view().unwrap()).unwrap();
     let reader = store.reader().unwrap().unwrap();
     assert_eq!(*reader.applied(), Applied::default());
@@ -201,7 +201,7 @@ fn sent_in_pieces_it_arrives_whole_and_takes_its_place_once_kept() {
     store.create(&*table(1, 3).view().unwrap()).unwrap();
     let old = store.current_path().unwrap();
     let info = from.create(&*table(1, 60).view().unwrap()).unwrap();
-    let source = from.source().unwrap().unwrap();
+    let source = from.source().unwrap();
     let mut receiver = store.receive(info.file_bytes).unwrap();
     loop {
         let chunk = source.read_chunk(receiver.received(), 1000).unwrap();
@@ -237,7 +237,7 @@ fn what_is_too_long_older_or_dropped_changes_nothing() {
     assert_eq!(store.create(&*table(1, 3).view().unwrap()).unwrap(), info, "a newer one is kept");
     let older = open(&MemoryDisk::new());
     older.create(&*table(1, 3).view().unwrap()).unwrap();
-    let source = older.source().unwrap().unwrap();
+    let source = older.source().unwrap();
     let mut receiver = store.receive(1 << 20).unwrap();
     receiver.write(&source.read_chunk(0, 1 << 20).unwrap()).unwrap();
     let error = store.keep(&receiver.finish().unwrap()).unwrap_err();
@@ -354,4 +354,21 @@ fn nobody_waits_for_the_disk_to_learn_which_snapshot_is_kept() {
         store.create(&*table(1, calls).view().unwrap()).unwrap();
     }
     assert_eq!(disk.0.paths(), [store.current_path().unwrap()]);
+}
+
+#[test]
+fn a_removed_snapshot_is_reported_and_can_still_be_sent_and_replaced() {
+    let disk = MemoryDisk::new();
+    let store = open(&disk);
+    store.create(&*table(3, 10).view().unwrap()).unwrap();
+    let path = store.current_path().unwrap();
+    let content = disk.content(&path).unwrap();
+    assert_eq!(store.missing_file(), None);
+    disk.remove(&path).unwrap();
+    assert_eq!(store.missing_file(), Some(path));
+    assert!(store.verify(&IoThrottle::unbounded()).is_err());
+    assert_eq!(store.source().unwrap().read_chunk(0, CHUNK_BYTES_MAX).unwrap(), content);
+    store.create(&*table(3, 50).view().unwrap()).unwrap();
+    assert_eq!(store.missing_file(), None);
+    assert!(store.verify(&IoThrottle::unbounded()).unwrap());
 }

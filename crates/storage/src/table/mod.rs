@@ -194,6 +194,11 @@ pub trait Table: Send + Sync + 'static {
         false
     }
 
+    /// A file of the table that another program has removed. Its cells stay readable until the table is closed. May wait for a flush.
+    fn missing_file(&self) -> Option<PathBuf> {
+        None
+    }
+
     /// Up to where a power loss takes nothing: the log may be purged through it. A volatile table answers the last snapshot
     /// it was told of.
     fn durable(&self) -> Option<Position>;

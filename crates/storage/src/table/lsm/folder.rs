@@ -13,7 +13,7 @@ use super::manifest::{Manifest, manifest_path};
 use super::run::{Run, run_number, run_path};
 use super::writer::RunWriter;
 use super::{FileError, OpenError};
-use crate::disk::{Disk, parent, remove_temporary};
+use crate::disk::{Disk, is_missing, parent, remove_temporary};
 use crate::scrub::IoThrottle;
 use crate::table::{Applied, ScrubError};
 
@@ -110,11 +110,12 @@ impl TableFolder {
         if Manifest::read(&*self.disk, &self.path)? != flushed.manifest() {
             return Err(FileError::corrupt(&manifest_path(&self.path), "it is not the one that was written last").into());
         }
-        for run in flushed.runs.iter() {
-            if !self.disk.exists(&run.path).map_err(|source| FileError::io(&run.path, source))? {
-                return Err(FileError::corrupt(&run.path, "it is missing").into());
-            }
-        }
-        Ok(())
+        self.missing_file(flushed).map_or(Ok(()), |file| Err(FileError::corrupt(&file, "it is missing").into()))
+    }
+
+    /// The first file of `flushed` that is not in the folder.
+    pub(super) fn missing_file(&self, flushed: &Flushed) -> Option<PathBuf> {
+        let runs = flushed.runs.iter().rev().map(|run| run.path.clone());
+        runs.chain([manifest_path(&self.path)]).find(|path| is_missing(&*self.disk, path))
     }
 }

@@ -358,6 +358,10 @@ impl Table for LsmTable {
         self.published().view.runs.iter().any(|run| run.has_bad_block())
     }
 
+    fn missing_file(&self) -> Option<PathBuf> {
+        self.folder.missing_file(&self.files().flushed)
+    }
+
     fn durable(&self) -> Option<Position> {
         self.published().durable
     }
