@@ -9,6 +9,7 @@
 
 #[cfg(target_os = "linux")]
 mod madvise;
+mod thread_cache;
 
 use std::alloc::{GlobalAlloc, Layout};
 
@@ -27,33 +28,41 @@ use mimalloc::MiMalloc as Below;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct WipingAllocator;
 
+impl WipingAllocator {
+    /// Lets the calling thread reuse the small blocks that it frees, until it ends. It then keeps about 1 MiB of wiped blocks at most, so this is for
+    /// the few threads that serve requests. Further calls do nothing.
+    pub fn enable_thread_cache() {
+        thread_cache::enable();
+    }
+}
+
 // The methods are not `#[inline]`: a debug build would compile them in the binary's crate, without the optimiser.
 //
-// SAFETY: every block comes from `Below` and goes back to it with the layout it was asked for; in between this type only writes to bytes of a
-// block that its owner has given up. `Below` keeps the rest of the contract: it does not unwind, and neither do the calls here.
+// SAFETY: every block comes from `thread_cache` and goes back to it with the layout it was asked for; in between this type only writes to bytes of a
+// block that its owner has given up. That module keeps the rest of the contract: it does not unwind, and neither do the calls here.
 unsafe impl GlobalAlloc for WipingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller keeps `alloc`'s contract, which is `Below`'s.
-        unsafe { Below.alloc(layout) }
+        // SAFETY: the caller keeps `alloc`'s contract.
+        unsafe { thread_cache::allocate(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as in `alloc`. Fresh pages are zero already, which only `Below` knows.
-        unsafe { Below.alloc_zeroed(layout) }
+        // SAFETY: as in `alloc`.
+        unsafe { thread_cache::allocate_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller gives up `layout.size()` bytes at `block`, so they may be written, and nobody else looks at them.
         unsafe { wipe(block, layout.size()) };
-        // SAFETY: `block` came from `Below` with this layout.
-        unsafe { Below.dealloc(block, layout) }
+        // SAFETY: `block` came from `thread_cache` with this layout.
+        unsafe { thread_cache::free(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         // SAFETY: the caller vouches that `new_size`, rounded up to the alignment, fits an `isize`, and is not zero.
         let new_layout = unsafe { Layout::from_size_align_unchecked(new_size, layout.align()) };
         // SAFETY: as above: a layout that is not empty.
-        let new_block = unsafe { Below.alloc(new_layout) };
+        let new_block = unsafe { self.alloc(new_layout) };
         if new_block.is_null() {
             // The old block stays as it was, as the contract wants it.
             return new_block;

@@ -53,7 +53,12 @@ impl RaftRuntime {
 /// # Errors
 /// The system has no thread left to begin with.
 pub fn build_runtime(builder: &mut Builder) -> io::Result<Runtime> {
-    let runtime = builder.thread_keep_alive(WAITING_THREAD_LIFE).enable_all().build()?;
+    // Only workers are unparked. The many threads that wait for disks get no cache.
+    let runtime = builder
+        .on_thread_unpark(crypto::WipingAllocator::enable_thread_cache)
+        .thread_keep_alive(WAITING_THREAD_LIFE)
+        .enable_all()
+        .build()?;
     // The first of those threads.
     runtime.spawn_blocking(|| ());
     Ok(runtime)
