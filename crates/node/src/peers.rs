@@ -247,6 +247,8 @@ fn server(
     let server = Server::builder()
         .initial_stream_window_size(8 * 1024 * 1024)
         .initial_connection_window_size(16 * 1024 * 1024)
+        // Each frame is a system call of its sender. With the default of 16 KiB, a group of entries would take several.
+        .max_frame_size(256 * 1024)
         .max_concurrent_streams(STREAMS_MAX)
         // A peer that vanished without a word leaves its connections, and a task for each of its streams.
         .http2_keepalive_interval(Some(PING_INTERVAL))

@@ -222,12 +222,12 @@ impl Inbound {
             let change = storage::Change::decode(batch);
             changes.push(change.map_err(|error| CodecError::Invalid { field: "batches", problem: error.to_string() })?);
         }
-        let (mut proposals, mut begun, mut refused) = (Vec::with_capacity(changes.len()), Vec::new(), Vec::new());
+        let (mut results, mut begun, mut refused) = (Vec::with_capacity(changes.len()), Vec::new(), Vec::new());
         for (place, (batch, change)) in request.batches.into_iter().zip(&changes).enumerate() {
             match self.core.proofs.begin(&batch, change) {
                 Ok(id) => {
                     begun.extend(id);
-                    proposals.push(self.core.proposer.stamp(batch));
+                    results.push(self.core.proposer.submit(batch).await);
                 }
                 Err(why) => {
                     if why == Refused::Unproven {
@@ -238,31 +238,25 @@ impl Inbound {
             }
         }
         let mut outcomes = Vec::with_capacity(changes.len());
-        if !proposals.is_empty() {
-            let results = self.core.raft.client_write_many(proposals).await;
-            let ended = || begun.iter().for_each(|id| self.core.proofs.ended(*id));
-            let mut results = results.map_err(|_| InboundError::Stopped).inspect_err(|_| ended())?;
-            while let Some(result) = results.next().await {
-                let outcome = match result {
-                    Ok(Ok(response)) => {
-                        self.core.commit_notices.of(caller).hurry(Index(response.log_id.index()));
-                        outcome_to_peer(response.log_id.index(), response.response)
-                    }
-                    Ok(Err(error)) => refusal_to_peer(error),
-                    Err(_) => peer::propose_outcome::Outcome::Unknown("raft has stopped".into()),
-                };
-                outcomes.push(peer::ProposeOutcome { outcome: Some(outcome) });
-            }
-            ended();
+        for result in results {
+            let outcome = match result.await {
+                Ok(Ok(response)) => {
+                    self.core.commit_notices.of(caller).hurry(Index(response.log_id.index()));
+                    outcome_to_peer(response.log_id.index(), response.response)
+                }
+                Ok(Err(error)) => refusal_to_peer(error),
+                Err(_) => peer::propose_outcome::Outcome::Unknown("raft has stopped".into()),
+            };
+            outcomes.push(peer::ProposeOutcome { outcome: Some(outcome) });
         }
+        begun.into_iter().for_each(|id| self.core.proofs.ended(id));
         for (place, why) in refused {
             let outcome = match why {
                 // The result of the first attempt is not known here.
                 Refused::Repeated => peer::propose_outcome::Outcome::Unknown(why.to_string()),
                 _ => peer::propose_outcome::Outcome::Unproven(peer::Unproven { needs_signature: why == Refused::NeedsSignature }),
             };
-            // The outcomes of all batches before it are in front, unless Raft has ended.
-            outcomes.insert(place.min(outcomes.len()), peer::ProposeOutcome { outcome: Some(outcome) });
+            outcomes.insert(place, peer::ProposeOutcome { outcome: Some(outcome) });
         }
         Ok(peer::ProposeResponse { outcomes })
     }

@@ -14,6 +14,7 @@ mod data_folder;
 mod early_election;
 mod forward;
 mod gauges;
+mod group_commit;
 pub mod grpc;
 mod handle;
 mod inbound;

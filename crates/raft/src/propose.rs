@@ -6,19 +6,23 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::StreamExt;
 use openraft::errors::ClientWriteError;
+use openraft::raft::WriteResult;
 use storage::Change;
 use storage::proof::{Need, Proven};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use types::{Clock, Index, Revision};
 
 use crate::cluster_view::Route;
 use crate::codec;
-use crate::config::{Answer, Proposal};
+use crate::config::{Answer, Proposal, TypeConfig};
 use crate::data_folder::DISK_RESERVE_BYTES;
+use crate::group_commit::GroupCommit;
 use crate::handle::{LEADER_WAIT_MAX, OpenRaft, Raft};
-use crate::inbound;
 use crate::level::LevelTooLow;
+use crate::tasks::Tasks;
 
 /// Why a proposal did not take effect, or why its result is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -79,31 +83,41 @@ pub(crate) fn settle(index: Index, answer: Answer) -> Result<Attempt, ProposeErr
 /// Proposes batches while this node leads. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
-    raft: OpenRaft,
+    groups: GroupCommit<Proposal, WriteResult<TypeConfig>>,
     clock: Arc<dyn Clock>,
 }
 
 impl Proposer {
-    pub(crate) fn new(raft: OpenRaft, clock: Arc<dyn Clock>) -> Proposer {
-        Proposer { raft, clock }
+    pub(crate) fn start(raft: OpenRaft, clock: Arc<dyn Clock>, tasks: &Tasks) -> Proposer {
+        let append = move |group: Vec<Proposal>| {
+            let raft = raft.clone();
+            // Both kinds of error mean that Raft has ended, and end the results.
+            async move {
+                futures::stream::iter(raft.client_write_many(group).await)
+                    .flatten()
+                    .scan((), |(), result| std::future::ready(result.ok()))
+                    .boxed()
+            }
+        };
+        Proposer { groups: GroupCommit::start(tasks, append), clock }
     }
 
-    /// The batch with the leader's time.
-    pub(crate) fn stamp(&self, batch: Bytes) -> Proposal {
-        codec::propose(self.clock.now(), batch)
+    /// Queues a batch with the leader's time. See [`GroupCommit::submit`].
+    pub(crate) async fn submit(&self, batch: Bytes) -> oneshot::Receiver<WriteResult<TypeConfig>> {
+        self.groups.submit(codec::propose(self.clock.now(), batch)).await
     }
 
     /// Proposes a batch, and waits until this node has applied it.
     pub(crate) async fn propose(&self, batch: Bytes) -> Result<Attempt, ProposeError> {
-        match self.raft.client_write(self.stamp(batch)).await.map_err(inbound::api_error) {
-            Ok(response) => settle(Index(response.log_id.index()), response.data),
-            Err(Some(ClientWriteError::ForwardToLeader(_))) => Ok(Attempt::NotProposed),
-            Err(Some(error @ ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Indeterminate(error.to_string())),
-            Err(Some(ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_))) => {
+        match self.submit(batch).await.await {
+            Ok(Ok(response)) => settle(Index(response.log_id.index()), response.response),
+            Ok(Err(ClientWriteError::ForwardToLeader(_))) => Ok(Attempt::NotProposed),
+            Ok(Err(error @ ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Indeterminate(error.to_string())),
+            Ok(Err(ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_))) => {
                 unreachable!("a batch changes no membership and has no precondition")
             }
             // It may be in the log, and be committed by others or after a restart.
-            Err(None) => Err(ProposeError::Indeterminate("raft has stopped".into())),
+            Err(_) => Err(ProposeError::Indeterminate("raft has stopped".into())),
         }
     }
 }

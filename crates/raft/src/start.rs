@@ -192,7 +192,7 @@ impl Raft {
         let changer = MemberChanger::new(cluster.clone(), raft.clone(), lease.clone(), Arc::clone(&participation), Arc::clone(&clock));
         let members = Members::new(cluster.clone(), Arc::clone(&transport), Arc::clone(&proofs), changer);
         let core = Arc::new(Core {
-            proposer: Proposer::new(raft.clone(), clock),
+            proposer: Proposer::start(raft.clone(), clock, &tasks),
             termination: Arc::new(Termination::new(node_id, raft.clone(), Arc::clone(&data_folder))),
             leader_contact: LeaderContact::new(cluster.clone(), lease.clone(), Arc::clone(&network.peer_errors)),
             known_members: Arc::new(KnownMembers::new(cluster.clone(), Arc::clone(&transport), tasks.clone(), lost)),

@@ -20,6 +20,7 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
+use super::buffered_stream::BufferedStream;
 use super::identity::Members;
 use super::{PeerIdentity, PeerTls};
 
@@ -32,7 +33,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 /// A pause after an accept that failed: the process may be out of files for a while.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-type Handshake = BoxFuture<'static, (u64, Option<TlsStream<TcpStream>>)>;
+type Handshake = BoxFuture<'static, (u64, Option<TlsStream<BufferedStream>>)>;
 
 struct Incoming {
     listener: TcpListener,
@@ -50,7 +51,7 @@ pub fn incoming(
     listener: TcpListener,
     identity: PeerIdentity,
     members: Members,
-) -> impl Stream<Item = Result<TlsStream<TcpStream>, Infallible>> + Send {
+) -> impl Stream<Item = Result<TlsStream<BufferedStream>, Infallible>> + Send {
     let incoming = Incoming { listener, identity, members, shown: None, handshakes: FuturesUnordered::new(), room: Room::default() };
     futures::stream::unfold(incoming, |mut incoming| async move {
         let stream = incoming.next().await;
@@ -59,7 +60,7 @@ pub fn incoming(
 }
 
 impl Incoming {
-    async fn next(&mut self) -> TlsStream<TcpStream> {
+    async fn next(&mut self) -> TlsStream<BufferedStream> {
         loop {
             tokio::select! {
                 Some((number, shaken)) = self.handshakes.next() => {
@@ -100,7 +101,7 @@ impl Incoming {
             let shaken = tokio::select! {
                 biased;
                 () = ended.cancelled() => Err(io::Error::other("others needed the room")),
-                shaken = tokio::time::timeout(HANDSHAKE_MAX, TlsAcceptor::from(server).accept(stream)) => {
+                shaken = tokio::time::timeout(HANDSHAKE_MAX, TlsAcceptor::from(server).accept(BufferedStream::new(stream))) => {
                     shaken.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake took too long")))
                 }
             };

@@ -6,6 +6,7 @@
 //! removed node is refused on both sides, and so is an expired certificate, unless it is for a key that the membership pins: such a key stands
 //! for itself, and both sides demand it.
 
+mod buffered_stream;
 mod client;
 mod identity;
 mod incoming;

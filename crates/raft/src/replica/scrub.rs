@@ -27,7 +27,7 @@ use crate::machine::blocking;
 use crate::tasks::Tasks;
 
 /// Time limit of a repair of the log: for the snapshot up to which it is purged, and for the purge.
-const PURGE_MAX: Duration = Duration::from_secs(60);
+const PURGE_MAX: Duration = Duration::from_secs(600);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a purged log is verified before its repair counts as failed, and the pause after each time.
 const REMOVAL_CHECKS_MAX: usize = 5;
