@@ -23,8 +23,6 @@ use crate::boot::RunError;
 use crate::config::Config;
 use crate::peers;
 
-/// A log shrinks by whole segments.
-const SEGMENT_BYTES: u64 = 4 << 20;
 /// Table, snapshot and all: more cannot be moved aside one after the other.
 const ATTEMPTS_MAX: usize = 4;
 
@@ -94,8 +92,7 @@ where
 
 /// Opens what is in the folder.
 pub(crate) fn open(config: &Config, data_dir: &DataDir) -> Result<State, RunError> {
-    let options = LogOptions { segment_bytes: SEGMENT_BYTES, ..LogOptions::default() };
-    let log = Log::open(data_dir.disk(), &data_dir.log(), options)?;
+    let log = Log::open(data_dir.disk(), &data_dir.log(), LogOptions::default())?;
     let snapshots = SnapshotStore::open(data_dir.disk(), &data_dir.snapshots())?;
     let table = match data_dir.has_redb_table().map_err(RunError::Conversion)? {
         true => convert_table(config, data_dir, &log.0, &snapshots)?,

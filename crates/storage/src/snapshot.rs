@@ -22,7 +22,7 @@ use self::hasher::Hasher;
 use crate::backup_archive::PackError;
 use crate::batch::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::codec::{POSITION_BYTES, Reader, common_prefix_bytes, length_field, put_position};
-use crate::disk::{Disk, DiskFile, OpenMode, TEMPORARY_SUFFIX, UNSYNCED_BYTES_MAX, is_missing, remove_temporary};
+use crate::disk::{Disk, DiskFile, OpenMode, Priority, TEMPORARY_SUFFIX, WriteBack, is_missing, remove_temporary};
 use crate::gzip::{GzipWriter, REPEAT_BYTES_MIN, REPEAT_DISTANCE_MAX, Repeat};
 use crate::hash::StateHash;
 use crate::scrub::{IoThrottle, Stopped};
@@ -203,7 +203,7 @@ impl SnapshotStore {
     /// The view's cells are added up on the way: a table whose totals are wrong makes no snapshot.
     pub fn create(&self, view: &dyn TableView) -> Result<SnapshotInfo, CreateError> {
         let applied = view.applied()?;
-        let mut temporary = self.temporary()?;
+        let mut temporary = self.temporary(Priority::Background)?;
         temporary.is_read_soon = false;
         let mut writer = Writer::new(temporary, Hasher::inline());
         writer.header(&applied)?;
@@ -296,7 +296,7 @@ impl SnapshotStore {
 
     /// Begins to take in a snapshot of at most `bytes_max` bytes.
     pub fn receive(&self, bytes_max: u64) -> Result<Receiver, SnapshotError> {
-        Ok(Receiver { temporary: self.temporary()?, bytes_max, sha: Sha256::new(), pending: Vec::new() })
+        Ok(Receiver { temporary: self.temporary(Priority::Foreground)?, bytes_max, sha: Sha256::new(), pending: Vec::new() })
     }
 
     /// Keeps a received snapshot in the place of the older one: durable on return. One kept already stays as it is.
@@ -330,7 +330,7 @@ impl SnapshotStore {
         Ok(())
     }
 
-    fn temporary(&self) -> Result<Temporary, SnapshotError> {
+    fn temporary(&self, priority: Priority) -> Result<Temporary, SnapshotError> {
         let number = {
             let mut inner = self.lock();
             inner.temporary_next += 1;
@@ -345,7 +345,15 @@ impl SnapshotStore {
             self.disk.open(&path, OpenMode::Create)
         };
         let file = create().map_err(|source| SnapshotError::Io { file: path.clone(), source })?;
-        Ok(Temporary { disk: Arc::clone(&self.disk), file, path, written: 0, is_read_soon: true, armed: true.into() })
+        Ok(Temporary {
+            disk: Arc::clone(&self.disk),
+            file,
+            path,
+            written: 0,
+            write_back: WriteBack::new(priority),
+            is_read_soon: true,
+            armed: true.into(),
+        })
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
@@ -379,6 +387,7 @@ struct Temporary {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     written: u64,
+    write_back: WriteBack,
     /// If not, it is kept out of the system's cache, where it would take the place of the table.
     is_read_soon: bool,
     armed: std::sync::atomic::AtomicBool,
@@ -402,13 +411,10 @@ impl Sink for Temporary {
 
     fn append(&mut self, bytes: &[u8], _: &[Repeat]) -> Result<(), SnapshotError> {
         self.file.write_at(bytes, self.written).map_err(|source| self.io(source))?;
-        let pieces = self.written / UNSYNCED_BYTES_MAX;
         self.written += bytes.len() as u64;
-        if self.written / UNSYNCED_BYTES_MAX > pieces {
-            self.file.sync_data().map_err(|source| self.io(source))?;
-            if !self.is_read_soon {
-                self.file.forget_cached();
-            }
+        let is_synced = self.write_back.advance(&*self.file, bytes.len()).map_err(|source| self.io(source))?;
+        if is_synced && !self.is_read_soon {
+            self.file.forget_cached();
         }
         Ok(())
     }

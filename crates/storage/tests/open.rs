@@ -68,7 +68,7 @@ fn a_million_secrets_open_in_seconds() {
 
 /// The most that the log has before it is cut: 64 MiB and what comes meanwhile.
 fn log(disk: &Arc<dyn Disk>, root: &Path) {
-    let open = || Log::open(Arc::clone(disk), &root.join("log"), LogOptions { segment_bytes: 4 << 20, ..LogOptions::default() }).unwrap();
+    let open = || Log::open(Arc::clone(disk), &root.join("log"), LogOptions::default()).unwrap();
     let (log, mut flusher) = open();
     for chunk in 0..1_000 {
         let entry = |index| LogEntry { position: position(index), payload: Bytes::from(vec![7; 1_000]) };

@@ -112,7 +112,7 @@ impl Node {
         let mut seen = None;
         let raft = start(config, &folder, |mut state| {
             if make {
-                let options = LogOptions { segment_bytes: SEGMENT_BYTES, ..LogOptions::default() };
+                let options = LogOptions { segment_bytes: SEGMENT_BYTES, segment_growth_max: 1, ..LogOptions::default() };
                 drop(state.log);
                 state.log = Log::open(Arc::clone(&disk), &folder.log(), options).unwrap();
             }

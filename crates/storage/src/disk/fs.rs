@@ -7,6 +7,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::reclaim::{InUse, Reclaimer, Removed, STEP_BYTES};
 use super::{Disk, DiskFile, DiskLock, OpenMode, parent, remove_if_present};
@@ -159,6 +160,11 @@ impl DiskFile for FsFile {
         if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
             tracing::debug!(%error, "have a file read from the disk");
         }
+    }
+
+    fn rest(&self, duration: Duration) -> bool {
+        std::thread::sleep(duration);
+        true
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {

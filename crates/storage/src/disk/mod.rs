@@ -10,17 +10,20 @@ mod memory;
 mod mirrored_file;
 mod ram;
 mod reclaim;
+mod write_back;
 
 use std::any::Any;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use fs::FsDisk;
 pub(crate) use memory::Dice;
 pub use memory::{Fault, FaultPoint, MemoryDisk};
 pub use mirrored_file::{COPY_SUFFIX, MirrorError, MirroredFile};
 pub use ram::RamDisk;
+pub(crate) use write_back::{Priority, WriteBack};
 
 /// How [`Disk::open`] opens a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +81,10 @@ pub trait DiskFile: Send + Sync + 'static {
     }
     /// Has the next reads come from the disk and not from the system's memory, where it can: of use to who looks for rot.
     fn forget_cached(&self) {}
+    /// Leaves the disk to others for this long, and returns whether it did. A disk in memory does not.
+    fn rest(&self, _duration: Duration) -> bool {
+        false
+    }
     /// Cuts the file, or extends it with zeros.
     fn set_len(&self, length: u64) -> io::Result<()>;
     /// Makes content and length durable. After an error what was written before may be lost even if a later call
@@ -115,9 +122,6 @@ impl std::fmt::Debug for DiskLock {
 
 /// The ending of files that are being written; [`remove_temporary`] clears them away.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
-
-/// A large file is synced whenever so many bytes are written. The log shares the disk, and its syncs wait for everything that is being written.
-pub(crate) const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// Puts `bytes` into the file at `path` so that, whenever power is lost, it holds either what it held before or all of `bytes`.
 ///

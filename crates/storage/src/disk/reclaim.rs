@@ -13,9 +13,10 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::parent;
+use super::write_back::rest_after;
 
 /// Bytes that are freed at once.
 pub(super) const STEP_BYTES: u64 = 1 << 20;
@@ -172,10 +173,12 @@ impl Removed {
         }
         let mut length = metadata.len();
         while length > STEP_BYTES && self.free_bytes()? >= FREE_BYTES_MIN {
+            let began = Instant::now();
             length -= STEP_BYTES;
             self.file.set_len(length)?;
             // Otherwise a journalling file system would collect the steps and send them to the disk together.
             self.file.sync_data()?;
+            std::thread::sleep(rest_after(began.elapsed()));
         }
         Ok(())
     }
@@ -207,7 +210,7 @@ pub(super) mod tests {
 
     /// Waits until the background thread has made `is_done` true.
     pub(in crate::disk) fn await_reclaimer(is_done: impl Fn() -> bool) {
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         while !is_done() {
             assert!(began.elapsed() < Duration::from_secs(60), "the reclaimer has not done it");
             std::thread::sleep(Duration::from_millis(1));

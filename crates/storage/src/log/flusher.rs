@@ -15,7 +15,7 @@ use types::Index;
 
 use super::frame::{Checkpoint, Mark, Record, SegmentHead, put_frame};
 use super::locations::Location;
-use super::{Action, LogEntry, LogFailure, OpenError, Queued, Segment, Shared};
+use super::{Action, LogEntry, LogFailure, LogOptions, OpenError, Queued, SEGMENT_BYTES_MAX, Segment, Shared};
 use crate::disk::{Disk, DiskFile, OpenMode, temporary_name};
 
 /// The most calls that share a sync.
@@ -228,8 +228,9 @@ pub(super) struct SegmentState {
 pub(super) struct Writer {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
+    pub(super) options: LogOptions,
+    /// The size at which the current segment is full.
     pub(super) segment_bytes: u64,
-    pub(super) room_bytes: u64,
     /// Oldest first; the last one is written to.
     pub(super) segments: VecDeque<SegmentState>,
     /// As all frames so far leave it.
@@ -292,7 +293,9 @@ impl Writer {
         let current = self.segments.back_mut().expect(CURRENT);
         let end = current.bytes + self.buffer.len() as u64;
         if end > current.length {
-            current.length = end.max(self.segment_bytes.min(end + self.room_bytes));
+            // A round that is larger than the room would not fit into the next room either.
+            let room_bytes = if self.buffer.len() as u64 > self.options.room_bytes { 0 } else { self.options.room_bytes };
+            current.length = end.max(self.segment_bytes.min(end + room_bytes));
             self.buffer.resize((current.length - current.bytes) as usize, 0);
         }
         let Segment { path, file } = &*current.segment;
@@ -341,9 +344,17 @@ impl Writer {
         Ok(())
     }
 
+    /// Lets a segment have half the size of the log, within the limits of the options.
+    fn resize_segments(&mut self) {
+        let LogOptions { segment_bytes, segment_growth_max, .. } = self.options;
+        let log_bytes: u64 = self.segments.iter().map(|segment| segment.bytes).sum();
+        self.segment_bytes = (log_bytes / 2).min(segment_bytes.saturating_mul(segment_growth_max)).clamp(segment_bytes, SEGMENT_BYTES_MAX);
+    }
+
     /// Makes the next segment, durably. All frames so far are durable.
     pub(super) fn roll(&mut self) -> Result<(), WriteError> {
         self.trim_room()?;
+        self.resize_segments();
         let number = self.segments.back().map_or(1, |current| current.number + 1);
         let path = segment_path(&self.dir, number);
         let temporary = temporary_name(&path);
@@ -386,7 +397,9 @@ impl Writer {
         if self.segments.len() == 1 || self.segments[0].index_max > purged {
             return Ok(None);
         }
-        Ok(self.segments.pop_front())
+        let oldest = self.segments.pop_front();
+        self.resize_segments();
+        Ok(oldest)
     }
 
     /// Removes a segment's file, durably.

@@ -57,6 +57,9 @@ pub type Done = Box<dyn FnOnce(Result<(), LogFailure>) + Send>;
 pub struct LogOptions {
     /// A segment that has reached this many bytes is followed by a new one; at most [`SEGMENT_BYTES_MAX`].
     pub segment_bytes: u64,
+    /// Segments of a large log are up to so many times as large. A new segment takes five syncs, during which no write is acknowledged; but a log
+    /// shrinks only by whole segments.
+    pub segment_growth_max: u64,
     /// How many bytes of recent entries are kept in memory. Entries not yet written are always.
     pub cache_bytes: usize,
     /// Room made at a time behind the last frame: zeros that lie on the disk, so that the sync of frames written over them has nothing to
@@ -66,7 +69,7 @@ pub struct LogOptions {
 
 impl Default for LogOptions {
     fn default() -> LogOptions {
-        LogOptions { segment_bytes: 32 << 20, cache_bytes: 4 << 20, room_bytes: 512 << 10 }
+        LogOptions { segment_bytes: 4 << 20, segment_growth_max: 8, cache_bytes: 2 << 20, room_bytes: 256 << 10 }
     }
 }
 

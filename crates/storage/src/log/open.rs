@@ -64,7 +64,7 @@ pub(super) fn open(disk: &Arc<dyn Disk>, dir: &Path, options: &LogOptions) -> Re
         disk: Arc::clone(disk),
         dir: dir.to_owned(),
         segment_bytes: options.segment_bytes,
-        room_bytes: options.room_bytes,
+        options: *options,
         segments,
         checkpoint: replay.checkpoint.clone(),
         sequence: replay.sequence,

@@ -26,7 +26,7 @@ fn plain() -> LogOptions {
 }
 
 fn small(segment_bytes: u64) -> LogOptions {
-    LogOptions { segment_bytes, cache_bytes: 100, room_bytes: 0 }
+    LogOptions { segment_bytes, segment_growth_max: 1, cache_bytes: 100, room_bytes: 0 }
 }
 
 fn at(term: u64, index: u64) -> Position {
@@ -453,7 +453,7 @@ fn a_round_of_which_only_the_middle_is_lost_is_a_torn_end() {
 #[test]
 fn room_behind_the_last_frame_is_neither_damage_nor_a_torn_end() {
     let disk = MemoryDisk::new();
-    let options = LogOptions { segment_bytes: 4000, cache_bytes: 100, room_bytes: 1000 };
+    let options = LogOptions { segment_bytes: 4000, segment_growth_max: 1, cache_bytes: 100, room_bytes: 1000 };
     let (log, mut flusher) = open(&disk, options).unwrap();
     let length = |disk: &MemoryDisk, number| disk.content(&segment_path(dir(), number)).map_or(0, |content| content.len());
     now(&mut flusher, |done| log.append(entries(1, 0..2), done)).unwrap();
@@ -651,8 +651,12 @@ fn the_waker_is_called_for_each_thing_to_do() {
 fn threads_share_syncs_on_a_real_disk() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("log");
-    let (log, flusher) =
-        Log::open(Arc::new(FsDisk), &dir, LogOptions { segment_bytes: 64 << 10, cache_bytes: 8 << 10, room_bytes: 20 << 10 }).unwrap();
+    let (log, flusher) = Log::open(
+        Arc::new(FsDisk),
+        &dir,
+        LogOptions { segment_bytes: 64 << 10, segment_growth_max: 1, cache_bytes: 8 << 10, room_bytes: 20 << 10 },
+    )
+    .unwrap();
     let flushing = std::thread::spawn(move || flusher.run());
     let done = Arc::new(AtomicU64::new(0));
     std::thread::scope(|scope| {
@@ -693,7 +697,8 @@ fn threads_share_syncs_on_a_real_disk() {
 #[test]
 fn a_long_log_opens_fast() {
     let disk = MemoryDisk::new();
-    let (log, mut flusher) = open(&disk, LogOptions { segment_bytes: 1 << 20, cache_bytes: 0, room_bytes: 0 }).unwrap();
+    let (log, mut flusher) =
+        open(&disk, LogOptions { segment_bytes: 1 << 20, segment_growth_max: 1, cache_bytes: 0, room_bytes: 0 }).unwrap();
     let payload = Bytes::from(vec![7; 200]);
     for start in (0..100_000).step_by(1000) {
         let entries = (start..start + 1000).map(|index| LogEntry { position: at(1, index), payload: payload.clone() }).collect();
@@ -737,6 +742,7 @@ fn live_and_crash(seed: u64) {
     let mut dice = Dice::new(seed);
     let options = LogOptions {
         segment_bytes: 1 + dice.below(1500),
+        segment_growth_max: 1 + dice.below(4),
         cache_bytes: dice.below(400) as usize,
         room_bytes: dice.below(3) * dice.below(500),
     };
@@ -982,4 +988,20 @@ fn a_segment_that_is_removed_under_an_open_log_is_reported_until_it_is_purged() 
     log.verify(&IoThrottle::unbounded()).unwrap();
     close(log, flusher);
     assert_eq!(all(&open(&disk, small(200)).unwrap().0), entries(1, 16..20));
+}
+
+#[test]
+fn segments_grow_with_the_log_and_are_small_again_after_a_purge() {
+    let disk = MemoryDisk::new();
+    let (log, mut flusher) = open(&disk, LogOptions { segment_growth_max: 4, ..small(1000) }).unwrap();
+    let thousands = || {
+        let names = disk.list(dir()).unwrap().into_iter().filter(|name| name.ends_with(".log"));
+        names.map(|name| disk.content(&dir().join(name)).unwrap().len() / 1000).collect::<Vec<_>>()
+    };
+    now(&mut flusher, |done| log.append(entries(1, 0..500), done)).unwrap();
+    assert_eq!(thousands()[..9], [1, 1, 1, 1, 2, 3, 4, 4, 4]);
+    log.roll(Box::new(drop));
+    now(&mut flusher, |done| log.purge_through(at(1, 499), done)).unwrap();
+    now(&mut flusher, |done| log.append(entries(1, 500..560), done)).unwrap();
+    assert_eq!(thousands()[..2], [1, 1]);
 }

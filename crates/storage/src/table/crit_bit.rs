@@ -75,6 +75,11 @@ impl CritBitTree {
         CritBitTree { root: None, branches: Vec::with_capacity(keys) }
     }
 
+    /// How many keys it has.
+    pub(super) fn len(&self) -> usize {
+        self.branches.len() + usize::from(self.root.is_some())
+    }
+
     /// Adds a key, which gets the next number. `key_of` returns the key of an earlier number.
     ///
     /// # Panics

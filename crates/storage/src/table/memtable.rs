@@ -6,8 +6,9 @@
 
 use std::collections::VecDeque;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, RwLock};
+use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use bytes::{Bytes, BytesMut};
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 
@@ -19,11 +20,16 @@ const CHUNK_CELLS: usize = 256;
 /// Memory of a version beside key and value, roughly, in bytes.
 const VERSION_BYTES: usize = 128;
 
+/// Small keys and values share buffers of this size. So they are written and freed in order, and not all over the heap.
+const ARENA_BYTES: usize = 32 << 10;
+/// New keys are added to the tree when a scan needs them, or when there are this many. The tree then stays in the processor's cache from key to key.
+const UNORDERED_KEYS_MAX: usize = 2048;
+
 const LOCK: &str = "no code panics while it holds a memtable";
-const SAME_KEYS: &str = "map and tree have the same keys";
+const SAME_KEYS: &str = "the map has every key of the tree";
 
 /// A key that a cursor shares with its memtable.
-pub(super) type MemtableKey = Arc<[u8]>;
+pub(super) type MemtableKey = Bytes;
 
 /// Changes of cells since some moment. `None` is a delete.
 #[derive(Default)]
@@ -33,12 +39,39 @@ pub(super) struct Memtable(RwLock<Changes>);
 struct Changes {
     /// In the order in which they were first written.
     keys: IndexMap<MemtableKey, Versions, RandomState>,
-    /// The order of the same keys by their bytes, for scans and the flush.
+    /// The order of the first `order.len()` keys by their bytes, for scans and the flush.
     order: CritBitTree,
+    arena: Arena,
     bytes: usize,
 }
 
+/// The unused end of the current buffer. A buffer is freed with the last of its parts.
+#[derive(Default)]
+struct Arena(BytesMut);
+
+impl Arena {
+    fn copy(&mut self, bytes: &[u8]) -> Bytes {
+        if bytes.len() > ARENA_BYTES / 8 {
+            return Bytes::copy_from_slice(bytes);
+        }
+        if bytes.len() > self.0.capacity() {
+            self.0 = BytesMut::with_capacity(ARENA_BYTES);
+        }
+        self.0.extend_from_slice(bytes);
+        self.0.split().freeze()
+    }
+}
+
 impl Changes {
+    fn unordered_keys(&self) -> usize {
+        self.keys.len() - self.order.len()
+    }
+
+    fn order_keys(&mut self) {
+        let key_of = |number| &self.keys.get_index(number).expect(SAME_KEYS).0[..];
+        (self.order.len()..self.keys.len()).for_each(|number| self.order.push(key_of(number), key_of));
+    }
+
     fn iter_from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = (&MemtableKey, &Versions)> {
         let entries = self.keys.as_slice();
         let entry = |number| entries.get_index(number).expect(SAME_KEYS);
@@ -69,7 +102,7 @@ impl Memtable {
     pub(super) fn successor(&self) -> Memtable {
         let capacity = self.0.read().expect(LOCK).keys.len() * 5 / 4;
         let keys = IndexMap::with_capacity_and_hasher(capacity, RandomState::default());
-        Memtable(RwLock::new(Changes { keys, order: CritBitTree::with_capacity(capacity), bytes: 0 }))
+        Memtable(RwLock::new(Changes { keys, order: CritBitTree::with_capacity(capacity), ..Changes::default() }))
     }
 
     /// What this memtable says of a key at a moment: a cell, its absence, or nothing.
@@ -77,11 +110,12 @@ impl Memtable {
         self.0.read().expect(LOCK).keys.get(key)?.at(moment).cloned()
     }
 
-    /// Adds a version. Moments never go back.
-    pub(super) fn put(&self, key: &[u8], moment: u64, cell: Option<Cell>) {
-        let Changes { keys, order, bytes } = &mut *self.0.write().expect(LOCK);
-        *bytes += VERSION_BYTES + key.len() + cell.as_ref().map_or(0, |cell| cell.value.len());
-        let version = Version { moment, cell };
+    /// Adds a copy of a version. Moments never go back.
+    pub(super) fn put(&self, key: &[u8], moment: u64, cell: Option<&Cell>) {
+        let mut changes = self.0.write().expect(LOCK);
+        let Changes { keys, arena, bytes, .. } = &mut *changes;
+        *bytes += VERSION_BYTES + key.len() + cell.map_or(0, |cell| cell.value.len());
+        let version = Version { moment, cell: cell.map(|cell| Cell { revision: cell.revision, value: arena.copy(&cell.value) }) };
         match keys.get_mut(key) {
             Some(versions) => {
                 let old = std::mem::replace(&mut versions.newest, version);
@@ -90,11 +124,21 @@ impl Memtable {
                     versions.older.push(old);
                 }
             }
-            None => {
-                order.push(key, |number| keys.get_index(number).expect(SAME_KEYS).0);
-                keys.insert(key.into(), Versions { newest: version, older: Vec::new() });
-            }
+            None => _ = keys.insert(arena.copy(key), Versions { newest: version, older: Vec::new() }),
         }
+        if changes.unordered_keys() >= UNORDERED_KEYS_MAX {
+            changes.order_keys();
+        }
+    }
+
+    /// The changes, with all keys in the tree.
+    fn ordered(&self) -> RwLockReadGuard<'_, Changes> {
+        let ordered = Some(self.0.read().expect(LOCK)).filter(|changes| changes.unordered_keys() == 0);
+        ordered.unwrap_or_else(|| {
+            let mut changes = self.0.write().expect(LOCK);
+            changes.order_keys();
+            RwLockWriteGuard::downgrade(changes)
+        })
     }
 
     /// Memory held, roughly.
@@ -102,15 +146,9 @@ impl Memtable {
         self.0.read().expect(LOCK).bytes
     }
 
-    /// Lends the newest version of each key, in order, until `visit` fails.
-    pub(super) fn newest<E>(&self, mut visit: impl FnMut(&[u8], &Option<Cell>) -> Result<(), E>) -> Result<(), E> {
-        let changes = self.0.read().expect(LOCK);
-        changes.iter_from(Bound::Unbounded).try_for_each(|(key, versions)| visit(key, &versions.newest.cell))
-    }
-
     /// Goes through what this memtable says of the keys between two bounds at a moment.
     pub(super) fn cursor<'a>(&'a self, start: Bound<&[u8]>, end: Bound<&'a [u8]>, moment: u64) -> Cursor<'a> {
-        Cursor { memtable: self, moment, from: Some(start.map(MemtableKey::from)), end, chunk: VecDeque::new() }
+        Cursor { memtable: self, moment, from: Some(start.map(MemtableKey::copy_from_slice)), end, chunk: VecDeque::new() }
     }
 }
 
@@ -129,7 +167,7 @@ impl Cursor<'_> {
     pub(super) fn peek(&mut self) -> Option<&(MemtableKey, Option<Cell>)> {
         while self.chunk.is_empty() {
             let from = self.from.take()?;
-            let changes = self.memtable.0.read().expect(LOCK);
+            let changes = self.memtable.ordered();
             let following = changes.iter_from(from.as_ref().map(|key| &key[..]));
             let within = following.take_while(|(key, _)| RangeBounds::<[u8]>::contains(&(Bound::Unbounded, self.end), &key[..]));
             for (seen, (key, versions)) in (1..=CHUNK_CELLS).zip(within) {
@@ -166,11 +204,11 @@ mod tests {
     fn each_moment_sees_its_own_version() {
         let memtable = Memtable::default();
         let key = Bytes::from_static(b"k");
-        memtable.put(&key, 2, cell("two"));
-        memtable.put(&key, 4, cell("lost"));
-        memtable.put(&key, 4, cell("four"));
+        memtable.put(&key, 2, cell("two").as_ref());
+        memtable.put(&key, 4, cell("lost").as_ref());
+        memtable.put(&key, 4, cell("four").as_ref());
         memtable.put(&key, 6, None);
-        memtable.put(&key, 8, cell("eight"));
+        memtable.put(&key, 8, cell("eight").as_ref());
         for (moment, want) in [(1, None), (2, Some(cell("two"))), (3, Some(cell("two"))), (5, Some(cell("four"))), (7, Some(None))] {
             assert_eq!(memtable.get(b"k", moment), want, "{moment}");
         }
@@ -179,11 +217,28 @@ mod tests {
     }
 
     #[test]
+    fn a_scan_finds_keys_that_are_not_in_the_tree_yet() {
+        let (memtable, mut model) = (Memtable::default(), std::collections::BTreeMap::new());
+        for count in [1, 2, UNORDERED_KEYS_MAX - 1, UNORDERED_KEYS_MAX + 1] {
+            for number in model.len()..model.len() + count {
+                let key = Bytes::copy_from_slice(&number.to_le_bytes());
+                // From empty to too large for the arena.
+                let cell = Some(Cell { revision: Revision(1), value: vec![key[0]; number * 7 % 5000].into() });
+                memtable.put(&key, 1, cell.as_ref());
+                model.insert(key, cell);
+            }
+            assert!(memtable.0.read().unwrap().unordered_keys() < UNORDERED_KEYS_MAX);
+            let mut cursor = memtable.cursor(Bound::Unbounded, Bound::Unbounded, 1);
+            assert!(std::iter::from_fn(|| cursor.next()).eq(model.clone()), "after {count} more keys");
+        }
+    }
+
+    #[test]
     fn a_cursor_passes_chunks_and_keys_that_came_later() {
         let memtable = Memtable::default();
-        let key = |number: u32| MemtableKey::from(format!("{number:05}").as_bytes());
+        let key = |number: u32| MemtableKey::from(format!("{number:05}").into_bytes());
         for number in 0..1000 {
-            memtable.put(&key(number), u64::from(number % 3), cell("v"));
+            memtable.put(&key(number), u64::from(number % 3), cell("v").as_ref());
         }
         let keys = |start: Bound<&[u8]>, end, moment| {
             let mut cursor = memtable.cursor(start, end, moment);
@@ -195,7 +250,7 @@ mod tests {
         assert_eq!(keys(Bound::Excluded(b"00100"), Bound::Included(b"00700"), 2), all[101..=700]);
         assert!(keys(Bound::Included(b"00700"), Bound::Excluded(b"00100"), 2).is_empty());
         let nothing_yet = Memtable::default();
-        (0..1000).for_each(|number| nothing_yet.put(&key(number), 5, cell("v")));
+        (0..1000).for_each(|number| nothing_yet.put(&key(number), 5, cell("v").as_ref()));
         assert!(nothing_yet.cursor(Bound::Unbounded, Bound::Unbounded, 4).next().is_none());
     }
 }

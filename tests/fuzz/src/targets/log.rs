@@ -18,7 +18,7 @@ const CHECKSUM_BYTES: usize = 4;
 const FRAME_HEADER_BYTES: usize = 29;
 
 fn options() -> LogOptions {
-    LogOptions { segment_bytes: 300, room_bytes: 0, ..LogOptions::default() }
+    LogOptions { segment_bytes: 300, segment_growth_max: 1, room_bytes: 0, ..LogOptions::default() }
 }
 
 fn settle(flusher: &mut Flusher) {

@@ -11,6 +11,7 @@ use super::merge::merge;
 use super::policy;
 use super::run::Run;
 use super::{Files, LOCK, LsmTable};
+use crate::disk::Priority;
 use crate::table::{CompactError, CompactOptions, EngineError};
 
 /// After so many cells a merge checks whether it is still wanted.
@@ -30,7 +31,7 @@ impl LsmTable {
             files.merging = Some(runs[0].info.number);
             chosen
         };
-        let merged = self.write_merged(&inputs, are_oldest);
+        let merged = self.write_merged(&inputs, are_oldest, Priority::Background);
         let mut files = self.files();
         files.merging = None;
         let Some(output) = merged? else { return Ok(false) };
@@ -47,7 +48,7 @@ impl LsmTable {
         // The other half is for the log.
         let Some(count) = policy::choose_by_size(&waiting, self.folder.free_bytes() / 2) else { return Ok(()) };
         let inputs = runs[..count].to_vec();
-        if let Some(output) = self.write_merged(&inputs, count == runs.len())? {
+        if let Some(output) = self.write_merged(&inputs, count == runs.len(), Priority::Foreground)? {
             self.install_merged(files, &inputs, output)?;
         }
         Ok(())
@@ -56,8 +57,8 @@ impl LsmTable {
     /// Writes what `inputs` add up to: one run, or none if all their cells are deleted. `None`: the table was replaced or closed meanwhile.
     ///
     /// `are_oldest`: no run is older, so a tombstone has nothing left to hide.
-    fn write_merged(&self, inputs: &[Arc<Run>], are_oldest: bool) -> Result<Option<Option<Run>>, CompactError> {
-        let mut writer = self.folder.create_run().map_err(EngineError::from)?;
+    fn write_merged(&self, inputs: &[Arc<Run>], are_oldest: bool, priority: Priority) -> Result<Option<Option<Run>>, CompactError> {
+        let mut writer = self.folder.create_run(priority).map_err(EngineError::from)?;
         let is_wanted = || self.current().is_ok_and(|view| view.runs.iter().any(|run| Arc::ptr_eq(run, &inputs[0])));
         let mut visited = 0_usize;
         let stopped = merge([], inputs, (Bound::Unbounded, Bound::Unbounded), |key, cell| {

@@ -58,6 +58,13 @@ impl Filter {
         (!bytes.is_empty() && bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(Filter(bytes))
     }
 
+    /// Loads the key's block into the processor's cache. Nothing waits for the result, so the cache misses of several filters overlap.
+    #[inline]
+    pub(super) fn prefetch(&self, key: KeyHash) {
+        let (offset, _) = key.bits(self.0.len());
+        std::hint::black_box(self.0[offset]);
+    }
+
     pub(super) fn may_contain(&self, key: KeyHash) -> bool {
         let (offset, bits) = key.bits(self.0.len());
         self.0[offset..].as_chunks().0.iter().zip(bits).all(|(word, bit)| u32::from_le_bytes(*word) & bit != 0)

@@ -13,7 +13,7 @@ use super::manifest::{Manifest, manifest_path};
 use super::run::{Run, run_number, run_path};
 use super::writer::RunWriter;
 use super::{FileError, OpenError};
-use crate::disk::{Disk, is_missing, parent, remove_temporary};
+use crate::disk::{Disk, Priority, is_missing, parent, remove_temporary};
 use crate::scrub::IoThrottle;
 use crate::table::{Applied, ScrubError};
 
@@ -88,8 +88,8 @@ impl TableFolder {
         self.disk.free_bytes(&self.path).unwrap_or(0)
     }
 
-    pub(super) fn create_run(&self) -> Result<RunWriter, FileError> {
-        RunWriter::create(&self.disk, &self.path, self.next_number.fetch_add(1, Ordering::Relaxed))
+    pub(super) fn create_run(&self, priority: Priority) -> Result<RunWriter, FileError> {
+        RunWriter::create(&self.disk, &self.path, self.next_number.fetch_add(1, Ordering::Relaxed), priority)
     }
 
     /// Makes `next` the durable state. After an error, the next open may find either state.

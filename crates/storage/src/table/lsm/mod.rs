@@ -38,7 +38,7 @@ use super::{
     Table, TableView, apply_all, apply_in_turn,
 };
 use crate::adoption::{Adoption, Put};
-use crate::disk::Disk;
+use crate::disk::{Disk, Priority};
 use crate::scrub::IoThrottle;
 use crate::snapshot::{Record, SnapshotReader};
 
@@ -46,6 +46,8 @@ pub use self::manifest::TABLE_VERSION;
 
 /// Changes in memory at which an apply waits for a flush, in bytes.
 const MEMTABLE_BYTES_MAX: usize = 64 << 20;
+/// A memtable of this size is flushed at full speed, so that the next one does not fill up meanwhile.
+const MEMTABLE_BYTES_URGENT: usize = MEMTABLE_BYTES_MAX / 4;
 
 const LOCK: &str = "no code panics while it holds the table";
 
@@ -269,10 +271,10 @@ impl LsmTable {
     ) -> Result<bool, E> {
         let mut runs = Vec::new();
         let write = || -> Result<Option<Applied>, E> {
-            let mut writer = self.folder.create_run().map_err(EngineError::from)?;
+            let mut writer = self.folder.create_run(Priority::Foreground).map_err(EngineError::from)?;
             let applied = fill(&mut |key, revision, value| {
                 if !writer.accepts(key) {
-                    runs.extend(std::mem::replace(&mut writer, self.folder.create_run()?).finish()?);
+                    runs.extend(std::mem::replace(&mut writer, self.folder.create_run(Priority::Foreground)?).finish()?);
                 }
                 Ok(writer.put(key, Some((revision, value)))?)
             })?;
@@ -293,8 +295,12 @@ impl LsmTable {
 
     /// Writes the newest version of each key. `None`: the memtable is empty.
     fn write_memtable(&self, memtable: &Memtable) -> Result<Option<Run>, FileError> {
-        let mut writer = self.folder.create_run()?;
-        memtable.newest(|key, cell| writer.put(key, cell.as_ref().map(|cell| (cell.revision, &cell.value[..]))))?;
+        let priority = if memtable.bytes() < MEMTABLE_BYTES_URGENT { Priority::Background } else { Priority::Foreground };
+        let mut writer = self.folder.create_run(priority)?;
+        let mut changes = memtable.cursor(Bound::Unbounded, Bound::Unbounded, u64::MAX);
+        while let Some((key, cell)) = changes.next() {
+            writer.put(&key, cell.as_ref().map(|cell| (cell.revision, &cell.value[..])))?;
+        }
         writer.finish()
     }
 }

@@ -79,6 +79,11 @@ impl Run {
         }
     }
 
+    /// See [`Filter::prefetch`].
+    pub(super) fn prefetch_filter(&self, key: KeyHash) {
+        self.filter.prefetch(key);
+    }
+
     /// `false`: this run certainly says nothing of the key.
     pub(super) fn may_contain(&self, key: KeyHash) -> bool {
         self.filter.may_contain(key)

@@ -13,7 +13,7 @@ use super::filter::KeyHash;
 use super::merge::merge;
 use super::run::Run;
 use crate::table::memtable::Memtable;
-use crate::table::revision_cache::{Fact, RevisionCache};
+use crate::table::revision_cache::RevisionCache;
 use crate::table::write_filter::WriteFilter;
 use crate::table::{Applied, ApplyError, Cell, Cells, ReadError, TableView, Visitor, is_empty_range};
 
@@ -43,6 +43,7 @@ impl TableView for View {
             return Ok(cell);
         }
         let hash = KeyHash::of(key);
+        self.runs.iter().for_each(|run| run.prefetch_filter(hash));
         for run in self.runs.iter().filter(|run| run.may_contain(hash)) {
             if let Some(cell) = self.cache.find(run.info.number, key, hash) {
                 return Ok(Some(cell));
@@ -82,25 +83,14 @@ pub(super) struct Applying<'a> {
     pub(super) known: &'a mut RevisionCache,
 }
 
-impl Applying<'_> {
-    /// What a key holds.
-    fn old(&mut self, key: &[u8]) -> Result<Option<Cell>, ReadError> {
-        match self.known.find(key) {
-            Some(Fact::Absent) => Ok(None),
-            Some(Fact::Cell(cell)) => Ok(Some(cell)),
-            Some(Fact::Large(_)) | None => self.view.get(key),
-        }
-    }
-}
-
 impl Cells for Applying<'_> {
     fn revision(&mut self, key: &[u8]) -> Result<Revision, ApplyError> {
-        if let Some(fact) = self.known.find(key) {
-            return Ok(fact.revision());
+        if let Some(revision) = self.known.find(key) {
+            return Ok(revision);
         }
-        let cell = self.view.get(key)?;
-        self.known.learn(key, cell.as_ref());
-        Ok(cell.map_or(Revision::ABSENT, |cell| cell.revision))
+        let revision = self.view.get(key)?.map_or(Revision::ABSENT, |cell| cell.revision);
+        self.known.learn(key, revision);
+        Ok(revision)
     }
 
     fn visit(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ReadError> {
@@ -108,20 +98,18 @@ impl Cells for Applying<'_> {
     }
 
     fn put(&mut self, key: &Bytes, cell: &Cell, old: &mut dyn FnMut(Revision, &[u8])) -> Result<(), ApplyError> {
-        if let Some(cell) = self.old(key)? {
+        if let Some(cell) = self.view.get(key)? {
             old(cell.revision, &cell.value);
         }
-        // A copy, because the value may be a small part of a large message.
-        let cell = Cell { revision: cell.revision, value: Bytes::copy_from_slice(&cell.value) };
-        self.known.change(key, Some(&cell));
+        self.known.change(key, cell.revision);
         self.view.active.put(key, self.view.moment, Some(cell));
         Ok(())
     }
 
     fn delete(&mut self, key: &Bytes, old: &mut dyn FnMut(Revision, &[u8])) -> Result<(), ApplyError> {
-        if let Some(cell) = self.old(key)? {
+        if let Some(cell) = self.view.get(key)? {
             old(cell.revision, &cell.value);
-            self.known.change(key, None);
+            self.known.change(key, Revision::ABSENT);
             self.view.active.put(key, self.view.moment, None);
         }
         Ok(())

@@ -17,7 +17,7 @@ use super::manifest::RunInfo;
 use super::run::{FIELD_BYTES, Run, block_checksum, run_path};
 use crate::batch::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::codec::length_field;
-use crate::disk::{Disk, DiskFile, OpenMode, UNSYNCED_BYTES_MAX};
+use crate::disk::{Disk, DiskFile, OpenMode, Priority, WriteBack};
 
 /// A block ends before the value that would make it larger than this, in bytes. A lookup reads and verifies one block.
 pub(super) const BLOCK_BYTES: usize = 2 << 10;
@@ -33,7 +33,7 @@ pub(super) struct RunWriter {
     file: Arc<dyn DiskFile>,
     /// `blocks_bytes` counts what is written to the file.
     info: RunInfo,
-    unsynced_bytes: u64,
+    write_back: WriteBack,
     buffer: Vec<u8>,
     /// Where in the buffer the open block begins.
     block_start: Option<usize>,
@@ -44,7 +44,7 @@ pub(super) struct RunWriter {
 }
 
 impl RunWriter {
-    pub(super) fn create(disk: &Arc<dyn Disk>, folder: &Path, number: u64) -> Result<RunWriter, FileError> {
+    pub(super) fn create(disk: &Arc<dyn Disk>, folder: &Path, number: u64, priority: Priority) -> Result<RunWriter, FileError> {
         let path = run_path(folder, number);
         let file = disk.open(&path, OpenMode::Create).map_err(|source| FileError::io(&path, source))?;
         Ok(RunWriter {
@@ -52,7 +52,7 @@ impl RunWriter {
             path,
             file,
             info: RunInfo { number, ..RunInfo::default() },
-            unsynced_bytes: 0,
+            write_back: WriteBack::new(priority),
             buffer: Vec::new(),
             block_start: None,
             last_key: Vec::new(),
@@ -126,13 +126,9 @@ impl RunWriter {
 
     fn write_blocks(&mut self) -> Result<(), FileError> {
         let io = |source| FileError::io(&self.path, source);
-        if self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
-            self.file.sync_data().map_err(io)?;
-            self.unsynced_bytes = 0;
-        }
         self.file.write_at(&self.buffer, self.info.blocks_bytes).map_err(io)?;
         self.info.blocks_bytes += self.buffer.len() as u64;
-        self.unsynced_bytes += self.buffer.len() as u64;
+        self.write_back.advance(&*self.file, self.buffer.len()).map_err(io)?;
         self.buffer.clear();
         Ok(())
     }
