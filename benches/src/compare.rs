@@ -164,11 +164,12 @@ async fn measure(
             let probe = load::on_a_thread("probe", move || machine::Pauses::watch(&probed, duration));
             let (measured, pauses) =
                 tokio::try_join!(load::measure(work), probe).with_context(|| format!("{}: {}", cluster.maker.name(), cell.title()))?;
-            longest_pauses[at] = pauses.longest(longest_pauses[at]);
+            longest_pauses[at] = std::mem::take(&mut longest_pauses[at]).plus(pauses);
             let sum = sums[at].take().into_iter().fold(measured, Measured::plus);
             if args.histogram && round == args.rounds {
                 let resident_bytes = machine::resident_bytes(&cluster.processes()) / NODES as u64;
-                histograms += &report::histogram(cluster.maker, &sum.latencies, longest_pauses[at], resident_bytes);
+                histograms += &report::histogram(cluster.maker, &sum.latencies, &longest_pauses[at], resident_bytes);
+                histograms += &report::longest_pauses(&sum.slow, &longest_pauses[at].stalls);
             }
             sums[at] = Some(sum);
         }

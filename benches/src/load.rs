@@ -18,12 +18,15 @@ use hdrhistogram::Histogram;
 use tokio::sync::oneshot;
 
 use crate::machine::ProcessorTime;
+use crate::periods::Periods;
 use crate::wire::Access;
 use requests::{Dialect, Operation, Secrets};
 
 /// Latencies are kept in nanoseconds, to three digits, up to a minute.
 const LATENCY_MAX: Duration = Duration::from_secs(60);
 const DIGITS: u8 = 3;
+/// An answer that takes longer counts as a pause.
+pub(crate) const SLOW_ANSWER: Duration = Duration::from_millis(50);
 
 /// When a client asks.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -70,6 +73,8 @@ pub(crate) struct Work {
 pub(crate) struct Measured {
     /// Nanoseconds.
     pub(crate) latencies: Histogram<u64>,
+    /// When clients waited for answers slower than [`SLOW_ANSWER`].
+    pub(crate) slow: Periods,
     /// How long the window really was.
     pub(crate) window: Duration,
     /// Requests inside the window that failed; they count nowhere else.
@@ -94,6 +99,7 @@ impl Measured {
         self.latencies += more.latencies;
         Measured {
             latencies: self.latencies,
+            slow: self.slow.followed_by(more.slow),
             window: self.window + more.window,
             failures: self.failures + more.failures,
             first_failure: self.first_failure.or(more.first_failure),
@@ -234,7 +240,16 @@ mod tests {
             let mut latencies = histogram();
             latencies.saturating_record_n(1000, answers);
             let (window, servers_time) = (Duration::from_secs(seconds), ProcessorTime::default());
-            Measured { latencies, window, failures: 1, first_failure: None, unanswered: 0, servers_time, own_time: window }
+            Measured {
+                latencies,
+                slow: Periods::default(),
+                window,
+                failures: 1,
+                first_failure: None,
+                unanswered: 0,
+                servers_time,
+                own_time: window,
+            }
         };
         let sum = round(100, 1).plus(round(100, 3));
         assert_eq!((sum.rate(), sum.failures, sum.own_time.as_secs()), (50.0, 2, 4));

@@ -14,6 +14,7 @@ mod fingerprints;
 mod flame;
 mod load;
 mod machine;
+mod periods;
 mod process;
 mod report;
 mod scale;

@@ -11,7 +11,9 @@ use serde::Serialize;
 use super::cells::Cell;
 use super::scenarios::Outcomes;
 use crate::load::Measured;
+use crate::load::SLOW_ANSWER;
 use crate::machine::{Floor, Machine, Pauses, Percentiles};
+use crate::periods::Periods;
 use crate::report::{milliseconds, ratio};
 use crate::servers::Maker;
 
@@ -179,7 +181,7 @@ impl Row {
 
 /// How many of a server's answers took how long. `latencies` are in nanoseconds; `pauses` are the machine's meanwhile; `resident_bytes` is a
 /// node's memory afterwards.
-pub(super) fn histogram(maker: Maker, latencies: &Histogram<u64>, pauses: Pauses, resident_bytes: u64) -> String {
+pub(super) fn histogram(maker: Maker, latencies: &Histogram<u64>, pauses: &Pauses, resident_bytes: u64) -> String {
     const LIMITS_MS: [u64; 11] = [1, 2, 5, 10, 15, 20, 30, 50, 100, 1_000, 60_000];
     let (name, longest, total) = (maker.name(), milliseconds(latencies.max() as f64 / 1e9), latencies.len());
     let (sync, steal, mebibytes) = (milliseconds(pauses.sync.as_secs_f64()), pauses.steal.as_millis(), resident_bytes >> 20);
@@ -193,6 +195,19 @@ pub(super) fn histogram(maker: Maker, latencies: &Histogram<u64>, pauses: Pauses
             writeln!(text, "           up to {limit:>5} ms {:>10} {share:>9.3} %", up_to - counted).expect(WRITES);
         }
         counted = up_to;
+    }
+    text
+}
+
+/// The longest periods with `slow` answers, and how much of each falls into `stalls` of the machine.
+pub(super) fn longest_pauses(slow: &Periods, stalls: &Periods) -> String {
+    const SHOWN_MAX: usize = 20;
+    let mut pauses: Vec<_> = slow.overlaps(stalls).collect();
+    pauses.sort_unstable();
+    let mut text = format!("           pauses over {SLOW_ANSWER:?}: {}\n", pauses.len());
+    for (length, stalled) in pauses.iter().rev().take(SHOWN_MAX) {
+        writeln!(text, "           {:>5} ms, with disk or processor stalled for {} ms", length.as_millis(), stalled.as_millis())
+            .expect(WRITES);
     }
     text
 }
@@ -227,12 +242,27 @@ mod tests {
     fn a_histogram_shows_the_ranges_that_have_answers() {
         let mut latencies = crate::load::histogram();
         [500_000, 700_000, 900_000, 40_000_000].into_iter().for_each(|nanoseconds| latencies.saturating_record(nanoseconds));
-        let pauses = Pauses { sync: Duration::from_millis(30), steal: Duration::from_millis(20) };
-        let text = histogram(Maker::Conclave, &latencies, pauses, 3 << 20);
+        let pauses = Pauses { sync: Duration::from_millis(30), steal: Duration::from_millis(20), ..Pauses::default() };
+        let text = histogram(Maker::Conclave, &latencies, &pauses, 3 << 20);
         let lines: Vec<String> = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(lines[0], "Conclave: 4 answers, the slowest in 40.0 ms; a node then has 3 MiB");
         assert_eq!(lines[1], "the disk's slowest sync: 30.0 ms; the host took a processor away for up to 20 ms");
         assert_eq!(lines[2..], ["up to 1 ms 3 75.000 %", "up to 50 ms 1 100.000 %"]);
+    }
+
+    #[test]
+    fn slow_answers_at_the_same_time_are_one_pause() {
+        let start = std::time::Instant::now();
+        let at = |milliseconds| start + Duration::from_millis(milliseconds);
+        let (mut slow, mut stalls) = (Periods::default(), Periods::default());
+        for (from, to) in [(10, 90), (0, 100), (200, 250), (300, 360)] {
+            slow.add_if_over(SLOW_ANSWER, at(from)..at(to));
+        }
+        stalls.add_if_over(Duration::ZERO, at(30)..at(220));
+        let text = longest_pauses(&slow, &stalls);
+        let wanted =
+            ["pauses over 50ms: 2", "100 ms, with disk or processor stalled for 70 ms", "60 ms, with disk or processor stalled for 0 ms"];
+        assert_eq!(text.lines().map(str::trim).collect::<Vec<_>>(), wanted);
     }
 
     #[test]

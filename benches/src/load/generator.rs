@@ -16,8 +16,9 @@ use rustix::fd::OwnedFd;
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime};
 
 use super::requests::{Dialect, Operation, TRANSACTION_KEYS, Template};
-use super::{Choice, Measured, Pace, Work, histogram};
+use super::{Choice, Measured, Pace, SLOW_ANSWER, Work, histogram};
 use crate::machine::{ProcessorTime, own_thread_time, processor_time};
+use crate::periods::Periods;
 use crate::wire::{self, Stream};
 
 /// A client that fails waits this long, so that a broken server is not hammered.
@@ -87,6 +88,7 @@ struct Generator<'a> {
     begin: Instant,
     end: Instant,
     latencies: Histogram<u64>,
+    slow: Periods,
     failures: u64,
     first_failure: Option<String>,
     scratch: Vec<u8>,
@@ -164,6 +166,7 @@ pub(super) fn run(work: &Work) -> Result<Measured> {
         begin,
         end,
         latencies: histogram(),
+        slow: Periods::default(),
         failures: 0,
         first_failure: None,
         scratch: vec![0; READ_BYTES],
@@ -273,6 +276,7 @@ impl Generator<'_> {
         let window = if self.work.pace == Pace::Once { really } else { self.work.duration };
         Ok(Measured {
             latencies: std::mem::replace(&mut self.latencies, histogram()),
+            slow: std::mem::take(&mut self.slow),
             window,
             failures: self.failures,
             first_failure: self.first_failure.take(),
@@ -444,6 +448,7 @@ impl Generator<'_> {
         let counts = if self.arrivals.is_some() { since } else { now };
         if counts >= self.begin && counts < self.end {
             self.latencies.saturating_record(nanoseconds(now - since));
+            self.slow.add_if_over(SLOW_ANSWER, since..now);
         }
         self.next(at, now);
     }

@@ -18,8 +18,9 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 
 use super::requests::{self, Operation};
-use super::{Choice, Measured, Pace, Work, histogram};
+use super::{Choice, Measured, Pace, SLOW_ANSWER, Work, histogram};
 use crate::machine::{own_thread_time, processor_time};
+use crate::periods::Periods;
 
 /// How long one answer may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -64,6 +65,7 @@ impl Connection {
 /// What all clients of the thread count together.
 struct Tally {
     latencies: Histogram<u64>,
+    slow: Periods,
     failures: u64,
     first_failure: Option<String>,
     sequence: u64,
@@ -83,7 +85,13 @@ async fn window(work: &Work) -> Result<Measured> {
     }
     let begin = Instant::now() + work.warm_up;
     let end = begin + work.duration;
-    let tally = std::rc::Rc::new(RefCell::new(Tally { latencies: histogram(), failures: 0, first_failure: None, sequence: 1 }));
+    let tally = std::rc::Rc::new(RefCell::new(Tally {
+        latencies: histogram(),
+        slow: Periods::default(),
+        failures: 0,
+        first_failure: None,
+        sequence: 1,
+    }));
     let mut clients = JoinSet::new();
     for (client, connection) in connections.into_iter().enumerate() {
         clients.spawn_local(client_loop(work.clone(), connection, client, tally.clone(), begin..end));
@@ -98,6 +106,7 @@ async fn window(work: &Work) -> Result<Measured> {
     let mut tally = tally.borrow_mut();
     Ok(Measured {
         latencies: std::mem::replace(&mut tally.latencies, histogram()),
+        slow: std::mem::take(&mut tally.slow),
         window: work.duration,
         failures: tally.failures,
         first_failure: tally.first_failure.take(),
@@ -129,7 +138,10 @@ async fn client_loop(
         if window.contains(&answered) {
             let mut tally = tally.borrow_mut();
             match outcome {
-                Ok(()) => tally.latencies.saturating_record(u64::try_from((answered - sent).as_nanos()).unwrap_or(u64::MAX)),
+                Ok(()) => {
+                    tally.latencies.saturating_record(u64::try_from((answered - sent).as_nanos()).unwrap_or(u64::MAX));
+                    tally.slow.add_if_over(SLOW_ANSWER, sent..answered);
+                }
                 Err(error) => {
                     tally.failures += 1;
                     tally.first_failure.get_or_insert_with(|| format!("{error:#}"));

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
+use crate::periods::Periods;
+
 /// Time between two probes.
 const INTERVAL: Duration = Duration::from_millis(20);
 /// The unit of `/proc/stat` (`USER_HZ`, proc_stat(5)).
@@ -16,12 +18,14 @@ const TICK: Duration = Duration::from_millis(10);
 const STEAL_COLUMN: usize = 8;
 
 /// The longest pauses that a probe has seen.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Pauses {
     /// Of a small append with fdatasync. No write can be answered during such a wait.
     pub(crate) sync: Duration,
     /// The most time that the host took from one processor between two probes (steal time). A thread that runs there stands still meanwhile.
     pub(crate) steal: Duration,
+    /// When either lasted longer than one [`TICK`]. The probe misses up to one [`INTERVAL`] at the start of each.
+    pub(crate) stalls: Periods,
 }
 
 impl Pauses {
@@ -36,15 +40,18 @@ impl Pauses {
             let sync = began.elapsed();
             std::thread::sleep(INTERVAL);
             let after = read_steal();
-            longest = longest.longest(Pauses { sync, steal: largest_increase(&before, &after) });
+            let (steal, now) = (largest_increase(&before, &after), Instant::now());
+            longest.stalls.add_if_over(TICK, began..began + sync);
+            longest.stalls.add_if_over(TICK, now.checked_sub(steal).unwrap_or(began)..now);
+            (longest.sync, longest.steal) = (longest.sync.max(sync), longest.steal.max(steal));
             before = after;
         }
         Ok(longest)
     }
 
-    /// The longer pause of each kind.
-    pub(crate) fn longest(self, other: Pauses) -> Pauses {
-        Pauses { sync: self.sync.max(other.sync), steal: self.steal.max(other.steal) }
+    /// This probe and a later one, as one.
+    pub(crate) fn plus(self, other: Pauses) -> Pauses {
+        Pauses { sync: self.sync.max(other.sync), steal: self.steal.max(other.steal), stalls: self.stalls.followed_by(other.stalls) }
     }
 }
 
