@@ -736,3 +736,13 @@ fn random_text() -> String {
     crypto::OsRng::new().fill(&mut letters);
     letters.iter().map(|letter| char::from(b'a' + letter % 26)).collect()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sealed_node_closes_the_connection_of_a_request_that_it_refuses() {
+    let mut cluster = Cluster::builder().nodes(1).open().await;
+    cluster.nodes[0].kill();
+    cluster.restart(0).await;
+    let request = b"GET /v1/secret/data/app HTTP/1.1\r\nHost: localhost\r\nX-Vault-Token: any\r\n\r\n";
+    let answer = tests::raw::exchange(cluster.nodes[0].api_port, request).unwrap();
+    assert_eq!((answer.status, answer.header("connection")), (503, Some("close")));
+}

@@ -174,3 +174,24 @@ async fn a_single_node_refuses_to_start_on_a_damaged_log_and_changes_nothing() {
     fs::write(&log, before).unwrap();
     cluster.restart(0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_refuses_to_start_without_its_log() {
+    let mut cluster = Cluster::builder().nodes(1).open().await;
+    let table = cluster.nodes[0].data_dir.join("table");
+    eventually("the table is flushed", CAUGHT_UP_MAX, async || match fs::read(table.join("manifest")) {
+        // The manifest then has the membership, with the node's address.
+        Ok(manifest) if String::from_utf8_lossy(&manifest).contains("http") => Ok(()),
+        _ => Err("not yet"),
+    })
+    .await;
+    cluster.nodes[0].kill();
+    fs::remove_dir_all(cluster.nodes[0].data_dir.join("log")).unwrap();
+    for _ in 0..2 {
+        let from = cluster.nodes[0].trace().len();
+        cluster.nodes[0].start();
+        assert!(!cluster.nodes[0].wait(CAUGHT_UP_MAX).success());
+        let trace = &cluster.nodes[0].trace()[from..];
+        assert!(trace.contains("its files were removed") && trace.contains("docs/operate/repair.md"), "{trace}");
+    }
+}

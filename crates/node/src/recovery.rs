@@ -68,7 +68,7 @@ where
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let error = match open(config, data_dir) {
+        let error = match open(config, data_dir).and_then(|state| require_log(state, data_dir)) {
             Ok(state) => match start(state).await {
                 Ok(raft) => return data_dir.remove_redb_table().map(|()| raft).map_err(RunError::Conversion),
                 Err(error) => error.into(),
@@ -87,6 +87,20 @@ where
         if let Some(Quarantined { place, .. }) = quarantine::carry_out(&*disk, folder).map_err(RunError::Quarantine)? {
             tracing::error!(place = %place.display(), "what was found damaged is moved aside");
         }
+    }
+}
+
+/// Refuses a new log beside older data. The log that was removed may have held acknowledged writes that the table lacks.
+fn require_log(state: State, data_dir: &DataDir) -> Result<State, RunError> {
+    let (log, _) = &state.log;
+    let applied = state.table.applied().position.max(state.snapshots.current().and_then(|info| info.applied.position));
+    match applied {
+        Some(applied) if log.vote().is_none() && log.bounds().last.is_none() => {
+            let reason =
+                format!("the log in {} is empty, but entry {applied} was applied: its files were removed", data_dir.log().display());
+            Err(StartError::Incomplete(reason.into()).into())
+        }
+        _ => Ok(state),
     }
 }
 

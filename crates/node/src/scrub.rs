@@ -24,6 +24,8 @@ use crate::peers::Peering;
 const BYTES_PER_SECOND: u64 = 32 << 20;
 /// The first pass begins so long after the start, or after the interval, if that is shorter: a start reads all but snapshots by itself.
 const FIRST_AFTER: Duration = Duration::from_secs(600);
+/// The next pass after one that has left a symptom: the disk may have space again, for example.
+const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// How often the node looks for missing files, and for damage that a read has found.
 const DAMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a leader that gives up what it has waits for another to lead.
@@ -61,6 +63,9 @@ impl Scrubber {
                 let Some(()) = self.pass().await else { return };
                 known = self.raft.symptoms().await;
                 known.retain(|symptom| before.contains(symptom));
+                if !known.is_empty() {
+                    pause = pause.min(RETRY_AFTER);
+                }
             }
         }
     }

@@ -282,7 +282,7 @@ impl Raft {
                 let seen = Memory { term: Term(answer.seen_term), last: answer.seen_last.map(position) };
                 let own = Memory { term: cluster.status().term, last: replica.last() };
                 if own.lacks(seen) {
-                    tracing::error!(member = %id, ?seen, ?own, "this node's disk was set back, or its log was removed: another member has seen a newer state of it");
+                    tracing::error!(member = %id, ?seen, ?own, "this node's disk was set back: another member has seen a newer state of it");
                     return Ok(true);
                 }
                 heard.insert(id);

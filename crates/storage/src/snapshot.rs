@@ -22,7 +22,7 @@ use self::hasher::Hasher;
 use crate::backup_archive::PackError;
 use crate::batch::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::codec::{POSITION_BYTES, Reader, common_prefix_bytes, length_field, put_position};
-use crate::disk::{Disk, DiskFile, OpenMode, Priority, TEMPORARY_SUFFIX, WriteBack, is_missing, remove_temporary};
+use crate::disk::{Disk, DiskFile, OpenMode, Priority, TEMPORARY_SUFFIX, WriteBack, is_missing, remove_temporary, restore_folder};
 use crate::gzip::{GzipWriter, REPEAT_BYTES_MIN, REPEAT_DISTANCE_MAX, Repeat};
 use crate::hash::StateHash;
 use crate::scrub::{IoThrottle, Stopped};
@@ -47,6 +47,8 @@ const RECORD_HEAD_BYTES: usize = 4 + 4 + 4 + 8;
 const END: u32 = u32::MAX;
 const SHA_BYTES: usize = 32;
 const BUFFER_BYTES: usize = 256 << 10;
+/// A snapshot is background work if the disk has space for so many of its size.
+const AMPLE_SPACE_FACTOR: u64 = 8;
 const LOCK: &str = "no code panics while it holds the snapshots";
 
 /// What a snapshot is of.
@@ -202,8 +204,21 @@ impl SnapshotStore {
     ///
     /// The view's cells are added up on the way: a table whose totals are wrong makes no snapshot.
     pub fn create(&self, view: &dyn TableView) -> Result<SnapshotInfo, CreateError> {
+        // The log grows while a snapshot is written, and must not fill the disk meanwhile.
+        let ample_bytes = file_bytes(&view.applied()?).saturating_mul(AMPLE_SPACE_FACTOR);
+        let has_time = self.disk.free_bytes(&self.dir).is_ok_and(|free| free >= ample_bytes);
+        match self.write(view, if has_time { Priority::Background } else { Priority::Foreground }) {
+            // Another program has removed the unfinished file.
+            Err(CreateError::File(SnapshotError::Io { source, .. })) if source.kind() == io::ErrorKind::NotFound => {
+                self.write(view, Priority::Foreground)
+            }
+            written => written,
+        }
+    }
+
+    fn write(&self, view: &dyn TableView, priority: Priority) -> Result<SnapshotInfo, CreateError> {
         let applied = view.applied()?;
-        let mut temporary = self.temporary(Priority::Background)?;
+        let mut temporary = self.temporary(priority)?;
         temporary.is_read_soon = false;
         let mut writer = Writer::new(temporary, Hasher::inline());
         writer.header(&applied)?;
@@ -272,7 +287,7 @@ impl SnapshotStore {
             // Under both names until the new one is there: one is always kept.
             copy(&*self.disk, &*file, &aside.join(name)).map_err(io)?;
         }
-        self.create(view)
+        self.write(view, Priority::Foreground)
     }
 
     /// The kept snapshot's bytes, to be sent. It stays readable when a newer one takes its place.
@@ -337,14 +352,8 @@ impl SnapshotStore {
             inner.temporary_next
         };
         let path = self.dir.join(format!("incoming-{number}{TEMPORARY_SUFFIX}"));
-        let create = || {
-            // Not if the whole data folder is gone: its volume may have been unmounted.
-            if is_missing(&*self.disk, &self.dir) && self.disk.exists(crate::disk::parent(&self.dir))? {
-                self.disk.create_dir_all(&self.dir)?;
-            }
-            self.disk.open(&path, OpenMode::Create)
-        };
-        let file = create().map_err(|source| SnapshotError::Io { file: path.clone(), source })?;
+        let created = restore_folder(&*self.disk, &self.dir).and_then(|()| self.disk.open(&path, OpenMode::Create));
+        let file = created.map_err(|source| SnapshotError::Io { file: path.clone(), source })?;
         Ok(Temporary {
             disk: Arc::clone(&self.disk),
             file,

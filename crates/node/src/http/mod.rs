@@ -141,6 +141,10 @@ pub(crate) async fn handle(app: &AppState, id: RequestId, caller: &Caller, reque
         // As it came: clients compare it.
         response.headers_mut().insert(&NAMESPACE_HEADER, namespace);
     }
+    if response.status() == http::StatusCode::SERVICE_UNAVAILABLE && app.barrier.is_sealed() {
+        // The buffers of the connection hold the token and the body of the refused request.
+        drop(caller.ending.after_answer());
+    }
     if is_http1 && response.status() != http::StatusCode::SWITCHING_PROTOCOLS && (caller.ending.is_asked() || app.stopping.is_cancelled()) {
         // So that the client sends no further request on a connection that is about to close. (HTTP/2 has a frame for that.)
         response.headers_mut().insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));

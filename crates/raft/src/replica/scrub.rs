@@ -22,7 +22,7 @@ use types::{Index, Timestamp};
 use super::Replica;
 use crate::cluster_view::ClusterView;
 use crate::data_folder::DataFolder;
-use crate::handle::{Core, OpenRaft, Raft};
+use crate::handle::{Core, LEADER_WAIT_MAX, OpenRaft, Raft};
 use crate::machine::blocking;
 use crate::tasks::Tasks;
 
@@ -99,13 +99,11 @@ impl Replica {
             Err(SnapshotError::Stopped(_)) => return None,
             Err(error @ SnapshotError::Damaged(_)) => Some(chain(&error)),
         };
-        let scrubbed = self.table.scrub(throttle);
-        let removed_from_table = self.table.missing_file().map(|file| format!("table: {} is missing", file.display()));
-        let table = match scrubbed {
-            Ok(()) => None,
+        let (table, removed_from_table) = match self.table.scrub(throttle) {
+            Ok(()) => (None, None),
             Err(TableError::Stopped(_)) => return None,
-            Err(TableError::File(_)) if removed_from_table.is_some() && !self.table.has_found_damage() => None,
-            Err(error @ (TableError::File(_) | TableError::Read(_))) => Some(format!("table: {}", chain(&error))),
+            Err(error @ TableError::Missing(_)) => (None, Some(format!("table: {error}"))),
+            Err(error @ (TableError::File(_) | TableError::Read(_))) => (Some(format!("table: {}", chain(&error))), None),
         };
         Some(Damage { log, snapshot, table, removed_from_table })
     }
@@ -119,6 +117,9 @@ impl Replica {
     async fn purge_damage(&self, raft: &OpenRaft, cluster: &ClusterView, tasks: &Tasks) -> bool {
         // New entries go into another file, so that the damaged one can be removed as a whole.
         self.log.roll(Box::new(drop));
+        if let Some(last) = self.log.bounds().last {
+            cluster.wait_applied(last.index, Instant::now() + LEADER_WAIT_MAX).await;
+        }
         let applied = cluster.applied();
         let deadline = Instant::now() + PURGE_MAX;
         let index = |id: &Option<crate::config::LogId>| id.as_ref().map(|id| Index(id.index()));
@@ -133,8 +134,8 @@ impl Replica {
                 Some(snapshot) if Some(snapshot) >= applied => Some(snapshot),
                 _ => None,
             };
-            // Each is requested once: openraft does one after the other.
-            if requested != Some(next) {
+            // Requested again after each snapshot: openraft ignores a request while it builds an earlier one.
+            if requested != Some(snapshot) {
                 let trigger = raft.trigger();
                 let done = match next {
                     Some(snapshot) => trigger.purge_log(snapshot.0).await,
@@ -143,7 +144,7 @@ impl Replica {
                 if done.is_err() {
                     return false;
                 }
-                requested = Some(next);
+                requested = Some(snapshot);
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
@@ -197,15 +198,26 @@ impl Raft {
     /// When the call is dropped, the reading goes on to its end.
     pub async fn scrub(&self, bytes_per_second: Option<u64>) -> Option<Scrub> {
         let Core { raft, cluster, replica, data_folder, tasks, .. } = &*self.core;
+        // Without its data folder, a repair would end a node whose open files may be the last copy.
+        let can_repair = async || !data_folder.is_full() && data_folder.run(|disk, folder| disk.exists(folder)).await.unwrap_or(false);
+        // A removed segment is repaired before the slow reading: a crash would lose what is acknowledged meanwhile.
+        let (log, mut faults) = (replica.log.clone(), Vec::new());
+        if let Ok(Some(file)) = blocking(move || Ok(log.missing_file())).await
+            && !replica.table.has_found_damage()
+            && can_repair().await
+        {
+            let what = format!("segment {} is missing", file.display());
+            tracing::error!(what, "data on the disk is damaged");
+            faults.extend(replica.purge_damage(raft, cluster, tasks).await.then_some(Fault { what, mended: true }));
+        }
         let stop = tasks.stop_token();
         let throttle = Arc::new(IoThrottle::new(bytes_per_second, move || stop.is_cancelled()));
         let (reading, pace) = (replica.clone(), Arc::clone(&throttle));
         let Damage { log, snapshot, table, removed_from_table } = blocking(move || Ok(reading.verify(&pace))).await.ok().flatten()?;
-        let mut scrub = Scrub { bytes: throttle.bytes(), ..Scrub::default() };
+        let mut scrub = Scrub { bytes: throttle.bytes(), faults, condemned: None };
         for what in [&log, &snapshot, &table, &removed_from_table].into_iter().flatten() {
             tracing::error!(what, "data on the disk is damaged");
         }
-        let has_space = !data_folder.is_full();
         if let Some(what) = &table {
             // No snapshot can be made from a damaged table.
             let rest_is_whole = log.is_none() && snapshot.is_none();
@@ -221,18 +233,18 @@ impl Raft {
             return Some(scrub);
         }
         if let Some(what) = snapshot {
-            let mended = has_space && replica.renew_snapshot(data_folder, &what).await;
+            let mended = can_repair().await && replica.renew_snapshot(data_folder, &what).await;
             scrub.faults.push(Fault { what, mended });
         }
         if let Some(what) = log {
-            let mended = has_space && replica.purge_damage(raft, cluster, tasks).await;
+            let mended = can_repair().await && replica.purge_damage(raft, cluster, tasks).await;
             scrub.faults.push(Fault { what, mended });
         }
         scrub.faults.extend(removed_from_table.map(|what| Fault { what, mended: false }));
         for Fault { what, mended } in &scrub.faults {
             match mended {
                 true => tracing::warn!(what, "repaired: the damaged part was made again, or is no longer needed"),
-                false => tracing::error!(what, "not repaired: restart this node, which rebuilds it if its peers have the same data"),
+                false => tracing::error!(what, "not repaired: restart this node, which rebuilds it from its other files or from its peers"),
             }
         }
         Some(scrub)

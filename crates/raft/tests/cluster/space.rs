@@ -16,8 +16,6 @@ use storage::table::LsmTable;
 use storage::{Batch, Disk, FsDisk, Log, LogOptions, SnapshotStore, TableView, Write};
 use types::{Index, NodeId, SystemClock};
 
-/// As the node's own.
-const SEGMENT_BYTES: u64 = 4 << 20;
 const LIVE_BYTES: usize = 20_000_000;
 const ROUNDS: usize = 10;
 const KEY_BYTES: usize = 60;
@@ -88,7 +86,7 @@ impl Observer for Deaf {
 
 async fn start(root: &Path) -> Raft {
     let disk: Arc<dyn Disk> = Arc::new(FsDisk);
-    let options = LogOptions { segment_bytes: SEGMENT_BYTES, ..LogOptions::default() };
+    let options = LogOptions::default();
     let table = LsmTable::open(Arc::clone(&disk), &root.join("table")).unwrap();
     let raft = Raft::start(Parts {
         node_id: NodeId::from(1),

@@ -159,6 +159,11 @@ pub(crate) fn is_missing(disk: &dyn Disk, path: &Path) -> bool {
     disk.exists(path).is_ok_and(|exists| !exists)
 }
 
+/// Creates a folder again that another program has removed. Not if the folder above it is gone too: its volume may have been unmounted.
+pub(crate) fn restore_folder(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    if is_missing(disk, dir) && disk.exists(parent(dir))? { disk.create_dir_all(dir) } else { Ok(()) }
+}
+
 /// Removes what was being written in a folder when the process last ended.
 pub fn remove_temporary(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let mut removed = false;

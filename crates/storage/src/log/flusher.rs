@@ -16,7 +16,7 @@ use types::Index;
 use super::frame::{Checkpoint, Mark, Record, SegmentHead, put_frame};
 use super::locations::Location;
 use super::{Action, LogEntry, LogFailure, LogOptions, OpenError, Queued, SEGMENT_BYTES_MAX, Segment, Shared};
-use crate::disk::{Disk, DiskFile, OpenMode, temporary_name};
+use crate::disk::{Disk, DiskFile, OpenMode, is_missing, restore_folder, temporary_name, write_whole};
 
 /// The most calls that share a sync.
 const ROUND_CALLS_MAX: usize = 4096;
@@ -331,6 +331,17 @@ impl Writer {
         self.mark.write_at(&mark.encode(), 0).map_err(|source| WriteError { file: mark_path(&self.dir), source })
     }
 
+    /// Creates the folder and the mark again, if another program has removed them.
+    fn restore_mark(&mut self) -> io::Result<()> {
+        let path = mark_path(&self.dir);
+        if is_missing(&*self.disk, &path) {
+            restore_folder(&*self.disk, &self.dir)?;
+            write_whole(&*self.disk, &path, &Mark { sequence: self.durable, checksum: self.checksum }.encode())?;
+            self.mark = self.disk.open(&path, OpenMode::Write)?;
+        }
+        Ok(())
+    }
+
     /// Gives up the room behind the last frame, durably: only the last segment may have any.
     fn trim_room(&mut self) -> Result<(), WriteError> {
         let Some(SegmentState { segment, bytes, length, .. }) = self.segments.back_mut().filter(|current| current.length > current.bytes)
@@ -354,6 +365,7 @@ impl Writer {
     /// Makes the next segment, durably. All frames so far are durable.
     pub(super) fn roll(&mut self) -> Result<(), WriteError> {
         self.trim_room()?;
+        self.restore_mark().map_err(|source| WriteError { file: mark_path(&self.dir), source })?;
         self.resize_segments();
         let number = self.segments.back().map_or(1, |current| current.number + 1);
         let path = segment_path(&self.dir, number);
@@ -403,9 +415,9 @@ impl Writer {
     }
 
     /// Removes a segment's file, durably.
-    pub(super) fn remove(&self, SegmentState { segment, .. }: SegmentState) -> Result<(), WriteError> {
+    pub(super) fn remove(&mut self, SegmentState { segment, .. }: SegmentState) -> Result<(), WriteError> {
         // One by one, so that a crash leaves no gap between those that are left.
-        let removed = self.disk.discard(&segment.path).and_then(|()| self.disk.sync_dir(&self.dir));
+        let removed = self.restore_mark().and_then(|()| self.disk.discard(&segment.path)).and_then(|()| self.disk.sync_dir(&self.dir));
         removed.map_err(|source| WriteError { file: segment.path.clone(), source })
     }
 

@@ -1005,3 +1005,21 @@ fn segments_grow_with_the_log_and_are_small_again_after_a_purge() {
     now(&mut flusher, |done| log.append(entries(1, 500..560), done)).unwrap();
     assert_eq!(thousands()[..2], [1, 1]);
 }
+
+#[test]
+fn a_log_whose_folder_was_removed_is_whole_after_a_roll_and_a_purge() {
+    let root = tempfile::tempdir().unwrap();
+    let folder = root.path().join("log");
+    let open = || Log::open(Arc::new(FsDisk), &folder, plain()).unwrap();
+    let (log, mut flusher) = open();
+    now(&mut flusher, |done| log.save_vote(Bytes::from_static(b"vote"), done)).unwrap();
+    now(&mut flusher, |done| log.append(entries(1, 0..5), done)).unwrap();
+    std::fs::remove_dir_all(&folder).unwrap();
+    now(&mut flusher, |done| log.roll(done)).unwrap();
+    now(&mut flusher, |done| log.append(entries(1, 5..8), done)).unwrap();
+    now(&mut flusher, |done| log.purge_through(at(1, 4), done)).unwrap();
+    assert!(mark_path(&folder).exists());
+    close(log, flusher);
+    let (log, _flusher) = open();
+    assert_eq!((all(&log), log.vote()), (entries(1, 5..8), Some(Bytes::from_static(b"vote"))));
+}

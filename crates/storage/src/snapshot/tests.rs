@@ -98,7 +98,7 @@ fn every_flipped_bit_and_every_cut_is_an_error_that_names_the_place() {
 fn forged(applied: &Applied, records: &[(&[u8], &[u8])]) -> Vec<u8> {
     let disk = MemoryDisk::new();
     let store = open(&disk);
-    let mut writer = Writer::new(store.temporary().unwrap(), Hasher::inline());
+    let mut writer = Writer::new(store.temporary(Priority::Foreground).unwrap(), Hasher::inline());
     writer.header(applied).unwrap();
     records.iter().for_each(|(key, value)| writer.record(key, Revision(1), value).unwrap());
     let (temporary, _) = writer.end().unwrap();
@@ -370,5 +370,34 @@ fn a_removed_snapshot_is_reported_and_can_still_be_sent_and_replaced() {
     assert_eq!(store.source().unwrap().read_chunk(0, CHUNK_BYTES_MAX).unwrap(), content);
     store.create(&*table(3, 50).view().unwrap()).unwrap();
     assert_eq!(store.missing_file(), None);
+    assert!(store.verify(&IoThrottle::unbounded()).unwrap());
+}
+
+#[test]
+fn a_snapshot_whose_folder_is_removed_while_it_is_written_is_written_again() {
+    /// Removes a folder when it is first read.
+    struct Removing(Arc<dyn TableView>, Mutex<Option<PathBuf>>);
+
+    impl TableView for Removing {
+        fn applied(&self) -> Result<Applied, ReadError> {
+            self.0.applied()
+        }
+
+        fn get(&self, key: &[u8]) -> Result<Option<Cell>, ReadError> {
+            self.0.get(key)
+        }
+
+        fn visit(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: &mut crate::table::Visitor<'_>) -> Result<(), ReadError> {
+            if let Some(folder) = self.1.lock().unwrap().take() {
+                std::fs::remove_dir_all(folder).unwrap();
+            }
+            self.0.visit(start, end, visit)
+        }
+    }
+
+    let root = tempfile::tempdir().unwrap();
+    let folder = root.path().join("snapshots");
+    let store = SnapshotStore::open(Arc::new(crate::FsDisk), &folder).unwrap();
+    store.create(&Removing(small_table().view().unwrap(), Mutex::new(Some(folder)))).unwrap();
     assert!(store.verify(&IoThrottle::unbounded()).unwrap());
 }

@@ -284,6 +284,9 @@ pub enum ScrubError {
     /// Its file is not as it was written.
     #[error(transparent)]
     File(#[from] OpenError),
+    /// Another program has removed this file. All that the table has open is sound.
+    #[error("{} is missing", .0.display())]
+    Missing(PathBuf),
     /// Its cells are not what they were.
     #[error(transparent)]
     Read(#[from] ReadError),

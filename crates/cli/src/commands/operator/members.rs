@@ -136,7 +136,8 @@ pub(super) async fn check(client: &Client, printer: &Printer) -> Result<(), Faul
         [] if rotten.is_empty() => Ok(()),
         [] => {
             let fault = Fault::server(format!("has files that are not as they were written: {}", rotten.join(", ")));
-            Err(fault.cure("its trace names them; start it again, one member at a time: it is rebuilt from the others"))
+            Err(fault
+                .cure("its trace names them; start it again, one member at a time: it is rebuilt from its other files or from its peers"))
         }
         others => {
             let fault = Fault::server(format!("not known to hold the same as the majority: {}", others.join(", ")));

@@ -13,7 +13,7 @@ use super::manifest::{Manifest, manifest_path};
 use super::run::{Run, run_number, run_path};
 use super::writer::RunWriter;
 use super::{FileError, OpenError};
-use crate::disk::{Disk, Priority, is_missing, parent, remove_temporary};
+use crate::disk::{Disk, Priority, is_missing, parent, remove_temporary, restore_folder};
 use crate::scrub::IoThrottle;
 use crate::table::{Applied, ScrubError};
 
@@ -89,6 +89,7 @@ impl TableFolder {
     }
 
     pub(super) fn create_run(&self, priority: Priority) -> Result<RunWriter, FileError> {
+        restore_folder(&*self.disk, &self.path).map_err(|source| FileError::io(&self.path, source))?;
         RunWriter::create(&self.disk, &self.path, self.next_number.fetch_add(1, Ordering::Relaxed), priority)
     }
 
@@ -105,12 +106,13 @@ impl TableFolder {
         }
     }
 
-    /// Checks that the next open would find `flushed`: the manifest on the disk, and a file for each run.
+    /// Checks that the manifest on the disk, if it is still there, is that of `flushed`.
     pub(super) fn verify_manifest(&self, flushed: &Flushed) -> Result<(), OpenError> {
-        if Manifest::read(&*self.disk, &self.path)? != flushed.manifest() {
-            return Err(FileError::corrupt(&manifest_path(&self.path), "it is not the one that was written last").into());
+        let path = manifest_path(&self.path);
+        if !is_missing(&*self.disk, &path) && Manifest::read(&*self.disk, &self.path)? != flushed.manifest() {
+            return Err(FileError::corrupt(&path, "it is not the one that was written last").into());
         }
-        self.missing_file(flushed).map_or(Ok(()), |file| Err(FileError::corrupt(&file, "it is missing").into()))
+        Ok(())
     }
 
     /// The first file of `flushed` that is not in the folder.

@@ -399,7 +399,7 @@ impl Table for LsmTable {
         });
         match stopped.map_err(OpenError::from)? {
             Some(stopped) => Err(stopped.into()),
-            None if found == applied => Ok(()),
+            None if found == applied => self.missing_file().map_or(Ok(()), |file| Err(ScrubError::Missing(file))),
             None => Err(ReadError::Diverged { kept: Box::new(applied), found: Box::new(found) }.into()),
         }
     }

@@ -447,6 +447,18 @@ fn a_scrub_finds_cells_that_are_whole_and_yet_not_those_that_were_counted() {
 }
 
 #[test]
+fn a_scrub_tells_a_removed_file_from_a_damaged_one() {
+    let sound = MemoryDisk::new();
+    drop(table_in_use(&sound, 3));
+    for path in sound.paths() {
+        let disk = sound.fork();
+        let table = open(&disk).unwrap();
+        disk.remove(&path).unwrap();
+        assert!(matches!(table.scrub(&Arc::new(IoThrottle::unbounded())), Err(ScrubError::Missing(file)) if file == path), "{path:?}");
+    }
+}
+
+#[test]
 fn a_scrub_ends_when_it_is_told_to() {
     let table = table_in_use(&MemoryDisk::new(), 3);
     for stop_after in [0, 3, 30] {
