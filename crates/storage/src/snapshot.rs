@@ -206,7 +206,7 @@ impl SnapshotStore {
     pub fn create(&self, view: &dyn TableView) -> Result<SnapshotInfo, CreateError> {
         // The log grows while a snapshot is written, and must not fill the disk meanwhile.
         let ample_bytes = file_bytes(&view.applied()?).saturating_mul(AMPLE_SPACE_FACTOR);
-        let has_time = self.disk.free_bytes(&self.dir).is_ok_and(|free| free >= ample_bytes);
+        let has_time = !view.is_under_write_pressure() && self.disk.free_bytes(&self.dir).is_ok_and(|free| free >= ample_bytes);
         match self.write(view, if has_time { Priority::Background } else { Priority::Foreground }) {
             // Another program has removed the unfinished file.
             Err(CreateError::File(SnapshotError::Io { source, .. })) if source.kind() == io::ErrorKind::NotFound => {

@@ -24,6 +24,8 @@ use crate::tasks::Tasks;
 const TABLE_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the log is checked for a size that must not wait for the interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while the log is large. It grows until a snapshot has begun, and until the end of that snapshot is noticed.
+const LARGE_LOG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A log of fewer bytes than this is not purged.
 pub const LOG_BYTES_MIN: u64 = 2 << 20;
 /// A log of so many bytes, and of twice what the table holds, is purged at once and not only at the interval.
@@ -134,7 +136,8 @@ impl Compactor {
         let mut checked_at = Instant::now();
         let mut snapshot_at = Instant::now();
         let (mut applied_before, mut lacks_space) = (None, false);
-        while self.tasks.sleep(limits.interval.min(CHECK_INTERVAL)).await {
+        let pause = || if self.replica.log.stats().bytes < LOG_BYTES_PRESSING / 4 { CHECK_INTERVAL } else { LARGE_LOG_CHECK_INTERVAL };
+        while self.tasks.sleep(limits.interval.min(pause())).await {
             let at_interval = checked_at.elapsed() >= limits.interval;
             if at_interval {
                 checked_at = Instant::now();
@@ -204,7 +207,9 @@ impl Compactor {
 
     /// Makes the table durable from time to time, until the node stops, so that the log can be purged and a restart replays little.
     pub(crate) async fn flush_table(self) {
-        while self.tasks.sleep(TABLE_FLUSH_INTERVAL).await {
+        let mut began = Instant::now();
+        while self.tasks.sleep(TABLE_FLUSH_INTERVAL.saturating_sub(began.elapsed())).await {
+            began = Instant::now();
             let table = &self.replica.table;
             // Waiting loses nothing: the log holds what the table lacks after a crash.
             if table.durable() == table.applied().position || !self.folder.has_space_for(FLUSH_RESERVE_BYTES) {

@@ -225,7 +225,7 @@ mod tests {
         let mut end = [0; 3];
         reader.read_exact_at(&mut end, 3 * STEP_BYTES).unwrap();
         assert_eq!(&end, b"end");
-        assert_eq!(FsDisk.discard(&read).unwrap_err().kind(), io::ErrorKind::NotFound);
+        FsDisk.discard(&read).expect("a file that is already gone is not an error");
     }
 
     #[test]

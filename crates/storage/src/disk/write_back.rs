@@ -15,12 +15,12 @@ const SLOW_STEP: Duration = Duration::from_millis(25);
 /// The longest rest.
 const REST_MAX: Duration = Duration::from_millis(10);
 
-/// Whether requests wait for a file.
+/// How urgent a file is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// They do: a restore, for example.
+    /// Requests wait for it, or it must keep up with many writes.
     Foreground,
-    /// They do not: a flush, a merge, the node's own snapshot.
+    /// It has time: usually a flush, a merge, the node's own snapshot.
     Background,
 }
 

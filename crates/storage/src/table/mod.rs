@@ -132,6 +132,10 @@ pub trait TableView: Send + Sync {
     fn is_same_as_at(&self, _key: &[u8], _then: Index) -> bool {
         false
     }
+    /// Whether the table was written so fast, shortly before this state, that background work must not rest if it is to keep up.
+    fn is_under_write_pressure(&self) -> bool {
+        false
+    }
     /// Lends the cells between two keys in order to `visit` until it breaks, without collecting them.
     fn visit(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ReadError>;
 

@@ -31,7 +31,7 @@ impl LsmTable {
             files.merging = Some(runs[0].info.number);
             chosen
         };
-        let merged = self.write_merged(&inputs, are_oldest, Priority::Background);
+        let merged = self.write_merged(&inputs, are_oldest, self.priority());
         let mut files = self.files();
         files.merging = None;
         let Some(output) = merged? else { return Ok(false) };

@@ -46,8 +46,6 @@ pub use self::manifest::TABLE_VERSION;
 
 /// Changes in memory at which an apply waits for a flush, in bytes.
 const MEMTABLE_BYTES_MAX: usize = 64 << 20;
-/// A memtable of this size is flushed at full speed, so that the next one does not fill up meanwhile.
-const MEMTABLE_BYTES_URGENT: usize = MEMTABLE_BYTES_MAX / 4;
 
 const LOCK: &str = "no code panics while it holds the table";
 
@@ -161,8 +159,16 @@ impl LsmTable {
         let (folder, flushed) = TableFolder::open(disk, folder)?;
         let Flushed { applied, runs } = flushed.clone();
         let durable = applied.position;
-        let view =
-            View { applied, moment: 0, active: Arc::default(), frozen: None, runs, cache: Arc::default(), write_filter: Arc::default() };
+        let view = View {
+            applied,
+            moment: 0,
+            active: Arc::default(),
+            frozen: None,
+            flush_peak_bytes: 0,
+            runs,
+            cache: Arc::default(),
+            write_filter: Arc::default(),
+        };
         Ok(LsmTable {
             folder,
             compacting: Mutex::new(()),
@@ -188,6 +194,11 @@ impl LsmTable {
     fn current(&self) -> Result<Arc<View>, EngineError> {
         let published = self.published();
         if published.is_unusable { Err(EngineError::Failed) } else { Ok(Arc::clone(&published.view)) }
+    }
+
+    /// The priority of a flush or a merge that begins now.
+    fn priority(&self) -> Priority {
+        if self.published().view.is_under_write_pressure() { Priority::Foreground } else { Priority::Background }
     }
 
     /// Shows readers a changed view.
@@ -295,8 +306,7 @@ impl LsmTable {
 
     /// Writes the newest version of each key. `None`: the memtable is empty.
     fn write_memtable(&self, memtable: &Memtable) -> Result<Option<Run>, FileError> {
-        let priority = if memtable.bytes() < MEMTABLE_BYTES_URGENT { Priority::Background } else { Priority::Foreground };
-        let mut writer = self.folder.create_run(priority)?;
+        let mut writer = self.folder.create_run(self.priority())?;
         let mut changes = memtable.cursor(Bound::Unbounded, Bound::Unbounded, u64::MAX);
         while let Some((key, cell)) = changes.next() {
             writer.put(&key, cell.as_ref().map(|cell| (cell.revision, &cell.value[..])))?;
@@ -334,7 +344,11 @@ impl Table for LsmTable {
                 return Ok(view.applied.position);
             }
             let next = Arc::new(view.active.successor());
-            self.publish(|view| view.frozen = Some(std::mem::replace(&mut view.active, next)));
+            let flush_peak_bytes = view.active.bytes().max(view.flush_peak_bytes / 8 * 7);
+            self.publish(|view| {
+                view.frozen = Some(std::mem::replace(&mut view.active, next));
+                view.flush_peak_bytes = flush_peak_bytes;
+            });
             (Arc::clone(&view.active), view.applied.clone())
         };
         let run = self.write_memtable(&memtable).map_err(|error| self.fail(error))?;

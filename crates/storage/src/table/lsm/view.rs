@@ -17,6 +17,10 @@ use crate::table::revision_cache::RevisionCache;
 use crate::table::write_filter::WriteFilter;
 use crate::table::{Applied, ApplyError, Cell, Cells, ReadError, TableView, Visitor, is_empty_range};
 
+/// A flush of so many bytes, or of this fraction of the table, is a sign of write pressure.
+const PRESSURE_BYTES: u64 = 20 << 20;
+const PRESSURE_SHARE: u64 = 4;
+
 /// The places that hold the cells of one moment.
 #[derive(Clone)]
 pub(super) struct View {
@@ -27,6 +31,8 @@ pub(super) struct View {
     pub(super) active: Arc<Memtable>,
     /// Is being flushed.
     pub(super) frozen: Option<Arc<Memtable>>,
+    /// The size of the largest recent flush. Each later flush takes an eighth off it.
+    pub(super) flush_peak_bytes: usize,
     /// Newest first.
     pub(super) runs: Arc<[Arc<Run>]>,
     pub(super) cache: Arc<CellCache>,
@@ -62,6 +68,10 @@ impl TableView for View {
 
     fn is_same_as_at(&self, key: &[u8], then: Index) -> bool {
         self.applied.position.is_some_and(|position| self.write_filter.is_unwritten_since(key, then.min(position.index)))
+    }
+
+    fn is_under_write_pressure(&self) -> bool {
+        self.flush_peak_bytes as u64 >= PRESSURE_BYTES.min(self.applied.bytes / PRESSURE_SHARE)
     }
 
     fn visit(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ReadError> {
