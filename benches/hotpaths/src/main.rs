@@ -48,6 +48,8 @@ const HOT_PATHS: [HotPath; 10] = [
 ];
 
 fn main() -> ExitCode {
+    // As on the threads of a node.
+    crypto::WipingAllocator::enable_thread_cache();
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
