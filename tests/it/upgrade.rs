@@ -13,7 +13,7 @@ const OLD_RELEASE: (&str, &str) = ("CONCLAVE_TEST_FEATURE_LEVEL_MAX", "1");
 /// A program of a release before levels.
 const OLD_BINARY: &str = "CONCLAVE_OLD_BINARY";
 /// The highest feature level that this release knows.
-const NEWEST: u32 = 5;
+const NEWEST: u32 = 6;
 const END_MAX: Duration = Duration::from_secs(20);
 
 async fn status(cluster: &Cluster, at: usize) -> Value {

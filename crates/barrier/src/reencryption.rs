@@ -427,7 +427,7 @@ impl Barrier {
             let expectations = batch.expectations.len();
             let adoption = Adoption {
                 from: Bytes::from_static(&[STAGED_PREFIX]),
-                in_pieces: false,
+                stream: None,
                 staged,
                 kept: vec![Bytes::from_static(&[AREA_CLEAR])],
                 replaced: None,

@@ -9,20 +9,22 @@
 //! then the replaced records are kept, and can be put back ([`crate::undo`]).
 //! A plan that was made before is void after. What is left of a restore that did not end is found by its age, and removed.
 
+mod staging;
+
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use crypto::SecretBytes;
 use prost::Message;
 use proto::stored;
 use raft::{ProposeError, Scratch};
-use storage::adoption::{Adoption, PIECE_BYTES, Staged, pack_cell};
+use storage::adoption::{Adoption, KeyEncoding, Staged};
 use storage::backup_archive::{About, ArchiveError, BackupArchive, sums_fit_meta};
-use storage::feature_level::{FEATURE_LEVEL_KEY, FEATURE_LEVELS, LevelError, LevelRecord};
+use storage::feature_level::{COMPRESSED_STAGING, FEATURE_LEVEL_KEY, FEATURE_LEVELS, LevelError, LevelRecord};
 use storage::proof::PROOF_KEY_KEY;
-use storage::snapshot::{self, Record, SnapshotError, SnapshotReader};
+use storage::snapshot::{Record, SnapshotError, SnapshotReader};
 use storage::table::ReadError as TableError;
 use storage::{Batch, Expectation, TableView, Write};
 use tokio::time::Instant;
@@ -330,7 +332,8 @@ impl Barrier {
             touched_ms: 0,
         };
         tracing::info!(snapshot = about.id, records = header.records, "restoring a snapshot");
-        let staged = self.stage(&mut header, state, cancel).await;
+        let keys = if level >= COMPRESSED_STAGING { KeyEncoding::PrefixCompressed } else { KeyEncoding::Whole };
+        let staged = self.stage(&mut header, state, keys, cancel).await;
         let (revision, staged) = match staged {
             Ok(staged) => staged,
             Err(error) => {
@@ -338,7 +341,7 @@ impl Barrier {
                 return Err(error);
             }
         };
-        let order = Order { id: &id, about: &about, parts: [meta, sums, sealed], examined: &examined, staged, origin, by };
+        let order = Order { id: &id, about: &about, parts: [meta, sums, sealed], examined: &examined, staged, keys, origin, by };
         let adopted = if cancel.is_cancelled() { Err(RestoreError::Cancelled) } else { self.adopt(&order, revision).await };
         match adopted {
             Ok(epoch) => {
@@ -379,29 +382,6 @@ impl Barrier {
     fn opens(&self, examined: &Examined) -> Result<bool, AccessError> {
         let Some((key, value)) = &examined.first else { return Ok(true) };
         self.with_keyring(|keyring| crate::drill::opens(keyring, key, value)).ok_or(AccessError::Sealed)
-    }
-
-    /// Stages every record; answers the revision of the header after the last, and what is staged.
-    async fn stage(
-        &self,
-        header: &mut stored::Staging,
-        state: SnapshotReader,
-        cancel: &CancellationToken,
-    ) -> Result<(Revision, Staged), RestoreError> {
-        let mut revision = self.begin_staging(header).await?;
-        // One piece ahead: it is read and hashed while the last piece is replicated. The thread waits for nobody.
-        let read_ahead = |mut cutter: Cutter| self.run_blocking(move || (cutter.next(), cutter));
-        let mut reading = read_ahead(Cutter { records: state.records()?, taken: 0, stream: BytesMut::new(), staged: Staged::default() });
-        loop {
-            let (piece, rest) = reading.await.expect("reading a snapshot does not panic, and is not cancelled");
-            let Some(piece) = piece? else { return Ok((revision, rest.staged)) };
-            if cancel.is_cancelled() {
-                return Err(RestoreError::Cancelled);
-            }
-            header.staged = rest.taken;
-            reading = read_ahead(rest);
-            revision = self.write_staged(header, revision, vec![piece]).await?;
-        }
     }
 
     /// Writes the first header. What an earlier restore has left without one goes first.
@@ -791,13 +771,14 @@ struct Order<'a> {
     parts: [Vec<u8>; 3],
     examined: &'a Examined,
     staged: Staged,
+    keys: KeyEncoding,
     origin: Origin,
     by: &'a str,
 }
 
 impl Order<'_> {
     fn adoption(&self, kept: Vec<Bytes>, batch: Batch) -> Adoption {
-        Adoption { from: Bytes::from_static(&[STAGED_PREFIX]), in_pieces: true, staged: self.staged, kept, replaced: None, batch }
+        Adoption { from: Bytes::from_static(&[STAGED_PREFIX]), stream: Some(self.keys), staged: self.staged, kept, replaced: None, batch }
     }
 }
 
@@ -880,36 +861,6 @@ pub(crate) fn check_area(key: &[u8]) -> Result<(), RestoreError> {
     match key.first() {
         Some(&(AREA_CLEAR | AREA_SEALED)) => Ok(()),
         _ => Err(RestoreError::NoCluster("it holds records of an unknown area")),
-    }
-}
-
-/// Cuts a snapshot's records into pieces, as an adoption puts them together again.
-struct Cutter {
-    records: snapshot::Records,
-    /// Records that were read.
-    taken: u64,
-    /// What was read and is in no piece yet.
-    stream: BytesMut,
-    /// The pieces that were cut.
-    staged: Staged,
-}
-
-impl Cutter {
-    /// The write that stages the next piece; `None`: that was all.
-    fn next(&mut self) -> Result<Option<Write>, RestoreError> {
-        while self.stream.len() < PIECE_BYTES {
-            let Some(Record { key, cell }) = self.records.next().transpose()? else { break };
-            check_area(&key)?;
-            pack_cell(&mut self.stream, &key, &cell.value);
-            self.taken += 1;
-        }
-        if self.stream.is_empty() {
-            return Ok(None);
-        }
-        let piece = self.stream.split_to(self.stream.len().min(PIECE_BYTES)).freeze();
-        let number = self.staged.keys.to_be_bytes();
-        self.staged.add(&number, &piece);
-        Ok(Some(Write { key: [&[STAGED_PREFIX], &number[..]].concat().into(), value: Some(piece) }))
     }
 }
 

@@ -11,7 +11,7 @@ use crypto::Share;
 use prost::Message;
 use proto::stored;
 use raft::ProposeError;
-use storage::adoption::{Adoption, first_cells, staged_below};
+use storage::adoption::{Adoption, KeyEncoding, first_cells, staged_below};
 use storage::feature_level::FEATURE_LEVEL_KEY;
 use storage::proof::{PROOF_KEY_KEY, ProofKey};
 use storage::table::ReadError;
@@ -200,7 +200,7 @@ fn back(
     writes.extend(proof_key.map(|record| Write { key: Bytes::from_static(PROOF_KEY_KEY), value: Some(record.encode()) }));
     Ok(Adoption {
         from: Bytes::from_static(&[REPLACED_PREFIX]),
-        in_pieces: true,
+        stream: Some(KeyEncoding::Whole),
         staged: staged_below(table, &[REPLACED_PREFIX])?,
         kept: vec![Bytes::from_static(FEATURE_LEVEL_KEY)],
         replaced: None,

@@ -4,12 +4,16 @@
 //! the same cells on every replica; an encoded adoption decodes to itself.
 //! Knows nothing of what is staged or why. Layout: `docs/storage-format.md`, "Adoption".
 
+mod stream;
+
 use std::ops::{Bound, ControlFlow};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use types::{Position, Revision};
 
-use crate::batch::{BATCH_BYTES_MAX, Batch, DecodeError, EncodeError, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use self::stream::StreamDecoder;
+pub use self::stream::{KeyEncoding, StreamEncoder};
+use crate::batch::{BATCH_BYTES_MAX, Batch, DecodeError, EncodeError, KEY_BYTES_MAX};
 use crate::codec::{Reader, length_field};
 use crate::hash::StateHash;
 use crate::proof::{PROVEN_VERSION, Proven};
@@ -19,10 +23,10 @@ use crate::table::{Applied, Change, EngineError, Outcome, ReadError, TableView};
 pub const ADOPTION_VERSION: u8 = 3;
 /// That of one that also keeps what it replaces.
 pub const KEEPING_VERSION: u8 = 5;
+/// That of one whose stream has prefix-compressed keys.
+pub const COMPRESSED_VERSION: u8 = 6;
 /// That of one whose cells are staged each by itself.
 const SINGLE: u8 = 2;
-/// How long a piece of a stream of cells is, in bytes, but for the last.
-pub const PIECE_BYTES: usize = (1 << 20) - 1024;
 /// The most prefixes that are kept.
 pub const KEPT_MAX: usize = 1024;
 
@@ -31,14 +35,14 @@ pub const KEPT_MAX: usize = 1024;
 pub struct Adoption {
     /// The prefix that they are staged below; not empty.
     pub from: Bytes,
-    /// Whether what lies there are pieces of a stream of cells, see [`pack_cell`], in the order of their keys. Else, as in version 2, each is a cell
-    /// under its key without the prefix.
-    pub in_pieces: bool,
+    /// How the stream is encoded whose pieces are staged there, in the order of their keys. `None`, as in version 2: each cell is staged by itself, under its
+    /// key after the prefix.
+    pub stream: Option<KeyEncoding>,
     /// What must be staged.
     pub staged: Staged,
     /// Cells below these prefixes stay as they are, in place of what was staged for them.
     pub kept: Vec<Bytes>,
-    /// Every cell that there was is kept below this prefix, in pieces of such a stream, but for what was staged. So another adoption can bring all of them
+    /// Every cell that there was is kept below this prefix, in pieces of a stream with whole keys, but for what was staged. So another adoption can bring all of them
     /// back.
     pub replaced: Option<Bytes>,
     /// What must hold before, and what is written after.
@@ -65,61 +69,12 @@ impl Staged {
     }
 }
 
-/// Adds a cell to a stream that is staged in pieces. By rising keys.
-pub fn pack_cell(stream: &mut BytesMut, key: &[u8], value: &[u8]) {
-    stream.put_u32_le(length_field(key.len()));
-    stream.put_u32_le(length_field(value.len()));
-    stream.put_slice(key);
-    stream.put_slice(value);
-}
-
-/// Puts the pieces of a stream together again.
-#[derive(Default)]
-struct Pieces {
-    /// The beginning of a cell whose end has not come.
-    rest: Vec<u8>,
-    last_key: Vec<u8>,
-    is_broken: bool,
-}
-
-impl Pieces {
-    /// Hands out the cells that are whole with this piece.
-    fn take(&mut self, piece: &[u8], visit: &mut impl FnMut(&[u8], &[u8]) -> Result<(), EngineError>) -> Result<(), EngineError> {
-        self.rest.extend_from_slice(piece);
-        let mut at = 0;
-        while let Some(head) = self.rest.get(at..at + 8).filter(|_| !self.is_broken) {
-            let length = |from: usize| u32::from_le_bytes(head[from..from + 4].try_into().expect("four bytes")) as usize;
-            let (key_bytes, value_bytes) = (length(0), length(4));
-            let (begin, middle, end) = (at + 8, at + 8 + key_bytes, at + 8 + key_bytes + value_bytes);
-            self.is_broken = key_bytes == 0 || key_bytes > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX;
-            if self.is_broken || end > self.rest.len() {
-                break;
-            }
-            let key = &self.rest[begin..middle];
-            if key <= &self.last_key[..] {
-                self.is_broken = true;
-                break;
-            }
-            visit(key, &self.rest[middle..end])?;
-            self.last_key.clear();
-            self.last_key.extend_from_slice(key);
-            at = end;
-        }
-        self.rest.drain(..if self.is_broken { self.rest.len() } else { at });
-        Ok(())
-    }
-
-    fn is_whole(&self) -> bool {
-        !self.is_broken && self.rest.is_empty()
-    }
-}
-
 impl Change {
     /// Reads what was proposed: a batch or an adoption, with a proof or without, told by the first byte. The proof is not checked.
     pub fn decode(bytes: &Bytes) -> Result<Change, DecodeError> {
         match bytes.first() {
             Some(&PROVEN_VERSION) => Proven::decode_change(bytes),
-            Some(&(SINGLE | ADOPTION_VERSION | KEEPING_VERSION)) => Adoption::decode(bytes).map(Change::Adopt),
+            Some(&(SINGLE | ADOPTION_VERSION | KEEPING_VERSION | COMPRESSED_VERSION)) => Adoption::decode(bytes).map(Change::Adopt),
             _ => Batch::decode(bytes).map(Change::Batch),
         }
     }
@@ -138,11 +93,12 @@ impl Adoption {
         }
         let batch = self.batch.encode()?;
         let mut out = BytesMut::new();
-        out.put_u8(match (self.in_pieces, &self.replaced) {
-            (false, _) => SINGLE,
-            (true, None) => ADOPTION_VERSION,
-            (true, Some(_)) => KEEPING_VERSION,
-        });
+        match (self.stream, &self.replaced) {
+            (None, _) => out.put_u8(SINGLE),
+            (Some(KeyEncoding::Whole), None) => out.put_u8(ADOPTION_VERSION),
+            (Some(KeyEncoding::Whole), Some(_)) => out.put_u8(KEEPING_VERSION),
+            (Some(KeyEncoding::PrefixCompressed), replaced) => out.put_slice(&[COMPRESSED_VERSION, replaced.is_some().into()]),
+        }
         out.put_u32_le(length_field(self.from.len()));
         out.put_slice(&self.from);
         out.put_u64_le(self.staged.keys);
@@ -153,7 +109,7 @@ impl Adoption {
             out.put_u32_le(length_field(prefix.len()));
             out.put_slice(prefix);
         }
-        if let Some(replaced) = self.replaced.as_ref().filter(|_| self.in_pieces) {
+        if let Some(replaced) = self.replaced.as_ref().filter(|_| self.stream.is_some()) {
             out.put_u32_le(length_field(replaced.len()));
             out.put_slice(replaced);
         }
@@ -167,10 +123,11 @@ impl Adoption {
     /// Reads the stored form.
     pub fn decode(bytes: &Bytes) -> Result<Adoption, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let (in_pieces, keeps_replaced) = match reader.u8("version")? {
-            SINGLE => (false, false),
-            ADOPTION_VERSION => (true, false),
-            KEEPING_VERSION => (true, true),
+        let (stream, keeps_replaced) = match reader.u8("version")? {
+            SINGLE => (None, false),
+            ADOPTION_VERSION => (Some(KeyEncoding::Whole), false),
+            KEEPING_VERSION => (Some(KeyEncoding::Whole), true),
+            COMPRESSED_VERSION => (Some(KeyEncoding::PrefixCompressed), reader.flag("whether replaced cells are kept")?),
             version => return Err(DecodeError::Version { version }),
         };
         if bytes.len() > BATCH_BYTES_MAX {
@@ -195,7 +152,7 @@ impl Adoption {
             DecodeError::Malformed { what, offset: within } => DecodeError::Malformed { what, offset: offset + within },
             version => version,
         })?;
-        Ok(Adoption { from, in_pieces, staged, kept, replaced, batch })
+        Ok(Adoption { from, stream, staged, kept, replaced, batch })
     }
 
     /// The first expectation that does not hold at this state.
@@ -260,19 +217,19 @@ impl Adoption {
                 number += 1;
                 counted(&key, revision, piece)
             };
-            let mut stream = BytesMut::new();
+            let mut stream = StreamEncoder::new(KeyEncoding::Whole);
             visit_below(view, &[], true, &mut |key, _, value| {
                 if key.starts_with(&self.from) || key.starts_with(replaced) {
                     return Ok(());
                 }
-                pack_cell(&mut stream, key, value);
-                while stream.len() >= PIECE_BYTES {
-                    put_piece(&stream.split_to(PIECE_BYTES))?;
+                stream.push(key, value);
+                while let Some(piece) = stream.full_piece() {
+                    put_piece(&piece)?;
                 }
                 Ok(())
             })?;
-            if !stream.is_empty() {
-                put_piece(&stream)?;
+            if let Some(piece) = stream.last_piece() {
+                put_piece(&piece)?;
             }
         }
         Ok(Some(after))
@@ -288,13 +245,16 @@ impl Adoption {
         view: &dyn TableView,
         visit: &mut impl FnMut(&[u8], &[u8]) -> Result<(), EngineError>,
     ) -> Result<bool, AdoptError> {
-        let (mut found, mut pieces) = (Staged::default(), Pieces::default());
+        let (mut found, mut decoder) = (Staged::default(), self.stream.map(StreamDecoder::new));
         visit_below(view, &self.from, false, &mut |key, _, value| {
             let key = &key[self.from.len()..];
             found.add(key, value);
-            if self.in_pieces { pieces.take(value, visit) } else { visit(key, value) }
+            match &mut decoder {
+                Some(decoder) => decoder.push(value, visit),
+                None => visit(key, value),
+            }
         })?;
-        Ok(found == self.staged && pieces.is_whole())
+        Ok(found == self.staged && decoder.is_none_or(|decoder| decoder.is_complete()))
     }
 }
 
@@ -309,21 +269,21 @@ pub fn staged_below(view: &dyn TableView, prefix: &[u8]) -> Result<Staged, ReadE
     Ok(staged)
 }
 
-/// The first cells of the stream whose pieces lie below `prefix`, as long as `wanted` holds for their keys.
+/// The first of the [replaced](Adoption::replaced) cells below `prefix`, as long as `wanted` holds for their keys.
 pub fn first_cells(view: &dyn TableView, prefix: &[u8], wanted: impl Fn(&[u8]) -> bool) -> Result<Vec<(Bytes, Bytes)>, ReadError> {
-    let (mut cells, mut pieces, mut is_over) = (Vec::new(), Pieces::default(), false);
+    let (mut cells, mut decoder, mut is_over) = (Vec::new(), StreamDecoder::new(KeyEncoding::Whole), false);
     view.visit(Bound::Excluded(prefix), Bound::Unbounded, &mut |key, _, piece| {
         if !key.starts_with(prefix) {
             return ControlFlow::Break(());
         }
-        let taken = pieces.take(piece, &mut |key, value| {
+        let Ok(()) = decoder.push::<std::convert::Infallible>(piece, &mut |key, value| {
             is_over |= !wanted(key);
             if !is_over {
                 cells.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             }
             Ok(())
         });
-        if is_over || taken.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     Ok(cells)
 }
@@ -395,7 +355,7 @@ mod tests {
         staged.add(b"name-1", b"value");
         Adoption {
             from: Bytes::from_static(b"\xf0"),
-            in_pieces: true,
+            stream: Some(KeyEncoding::Whole),
             staged,
             kept: vec![Bytes::from_static(b"kept/"), Bytes::from_static(b"here")],
             replaced: None,
@@ -411,48 +371,25 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_every_version() {
-        for (file, in_pieces, replaced) in [
-            ("golden/storage/adoption-v2.bin", false, None),
-            ("golden/storage/adoption-v3.bin", true, None),
-            ("golden/storage/adoption-v5.bin", true, Some(Bytes::from_static(b"\xf2"))),
+        for (file, stream, replaced) in [
+            ("golden/storage/adoption-v2.bin", None, None),
+            ("golden/storage/adoption-v3.bin", Some(KeyEncoding::Whole), None),
+            ("golden/storage/adoption-v5.bin", Some(KeyEncoding::Whole), Some(Bytes::from_static(b"\xf2"))),
+            ("golden/storage/adoption-v6.bin", Some(KeyEncoding::PrefixCompressed), None),
+            ("golden/storage/adoption-v6.keeping.bin", Some(KeyEncoding::PrefixCompressed), Some(Bytes::from_static(b"\xf2"))),
         ] {
-            let adoption = Adoption { in_pieces, replaced, ..sample() };
+            let adoption = Adoption { stream, replaced, ..sample() };
             let golden = crate::golden::check(file, &adoption.encode().unwrap());
             assert_eq!(Change::decode(&golden.into()).unwrap(), Change::Adopt(adoption));
         }
     }
 
     #[test]
-    fn a_stream_comes_together_however_it_was_cut() {
-        let mut stream = BytesMut::new();
-        let cells = [("a", "1"), ("ab", ""), ("b", "three")];
-        cells.iter().for_each(|(key, value)| pack_cell(&mut stream, key.as_bytes(), value.as_bytes()));
-        let read = |stream: &[u8], length: usize| {
-            let (mut pieces, mut found) = (Pieces::default(), Vec::new());
-            for piece in stream.chunks(length) {
-                let mut keep = |key: &[u8], value: &[u8]| {
-                    found.push((String::from_utf8(key.to_vec()).unwrap(), String::from_utf8(value.to_vec()).unwrap()));
-                    Ok(())
-                };
-                pieces.take(piece, &mut keep).unwrap();
-            }
-            pieces.is_whole().then_some(found)
-        };
-        for length in 1..=stream.len() {
-            assert_eq!(read(&stream, length).unwrap(), cells.map(|(key, value)| (key.to_owned(), value.to_owned())), "{length}");
-        }
-        assert!((1..stream.len()).filter(|length| read(&stream[..*length], 100).is_some()).eq([10, 20]), "only between two cells");
-        let again = [&stream[..], &stream[..10]].concat();
-        assert!(read(&again, 7).is_none(), "keys must rise");
-        for head in [[0, 0, 0, 0, 1, 0, 0, 0], [1, 0, 1, 0, 0, 0, 0, 0], [1, 0, 0, 0, 1, 0, 0, 1]] {
-            assert!(read(&head, 8).is_none(), "{head:?}");
-        }
-    }
-
-    #[test]
     fn every_cut_and_every_trailing_byte_is_refused_and_a_flipped_bit_is_another_adoption() {
         for replaced in [None, Some(Bytes::from_static(b"\xf2"))] {
-            refuses_every_cut(&Adoption { replaced, ..sample() });
+            for keys in [KeyEncoding::Whole, KeyEncoding::PrefixCompressed] {
+                refuses_every_cut(&Adoption { stream: Some(keys), replaced: replaced.clone(), ..sample() });
+            }
         }
     }
 
@@ -471,6 +408,13 @@ mod tests {
                 assert_ne!(adoption, *sample);
                 assert_eq!(adoption.encode().unwrap(), flipped, "one form per adoption");
             }
+        }
+    }
+
+    #[test]
+    fn only_compressed_keys_need_feature_level_6() {
+        for (stream, level) in [(None, 2), (Some(KeyEncoding::Whole), 2), (Some(KeyEncoding::PrefixCompressed), 6)] {
+            assert_eq!(crate::feature_level::needed_by(&Change::Adopt(Adoption { stream, ..sample() })).0, level);
         }
     }
 

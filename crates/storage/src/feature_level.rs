@@ -7,6 +7,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use types::{FeatureLevel, FeatureLevels, UnknownLevel};
 
+use crate::adoption::KeyEncoding;
 use crate::batch::Batch;
 use crate::codec::{Malformed, Reader};
 use crate::folder;
@@ -21,7 +22,8 @@ use crate::table::{Change, ReadError, TableView};
 ///   ([`crate::proof`]).
 /// - 4: work that backends plan, and secrets that they manage.
 /// - 5: second factors at logins.
-pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels { min: FeatureLevel(1), max: FeatureLevel(5) };
+/// - 6: restores that stage their records with prefix-compressed keys.
+pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels { min: FeatureLevel(1), max: FeatureLevel(6) };
 /// The level from which on a batch may expect the names in a folder.
 pub const FOLDER_EXPECTATIONS: FeatureLevel = FeatureLevel(3);
 /// The level from which on changes are proposed with a proof.
@@ -30,6 +32,8 @@ pub const PROOF_LEVEL: FeatureLevel = FeatureLevel(3);
 pub const BACKEND_WORK: FeatureLevel = FeatureLevel(4);
 /// The level from which on logins can need a second factor.
 pub const SECOND_FACTORS: FeatureLevel = FeatureLevel(5);
+/// The level from which on staged records may have prefix-compressed keys.
+pub const COMPRESSED_STAGING: FeatureLevel = FeatureLevel(6);
 
 /// The record's key: in the area of what is in clear, so that a sealed node knows its level.
 pub const FEATURE_LEVEL_KEY: &[u8] = b"\0feature-level";
@@ -169,6 +173,7 @@ pub fn needed_by(change: &Change) -> FeatureLevel {
     match change {
         Change::Batch(batch) if batch.expectations.iter().any(|expected| folder::prefix_of(&expected.key).is_some()) => FOLDER_EXPECTATIONS,
         Change::Blank | Change::Membership(_) | Change::Batch(_) => FeatureLevel::FIRST,
+        Change::Adopt(adoption) if adoption.stream == Some(KeyEncoding::PrefixCompressed) => COMPRESSED_STAGING,
         Change::Adopt(_) => FeatureLevel(2),
     }
 }

@@ -25,6 +25,7 @@ mod tests {
     const FORMATS: &[(&str, &str, std::ops::RangeInclusive<u32>)] = &[
         ("ADOPTION_VERSION", "adoption", 2..=crate::adoption::ADOPTION_VERSION as u32),
         ("BATCH_VERSION", "batch", 1..=crate::batch::BATCH_VERSION as u32),
+        ("COMPRESSED_VERSION", "adoption", 6..=crate::adoption::COMPRESSED_VERSION as u32),
         ("DATADIR_VERSION", "identity", 1..=crate::datadir::DATADIR_VERSION),
         ("JOURNAL_VERSION", "journal", 1..=1),
         ("KEEPING_VERSION", "adoption", 5..=crate::adoption::KEEPING_VERSION as u32),

@@ -243,7 +243,7 @@ mod tests {
     fn what_sealed_nodes_rely_on_needs_a_signature() {
         let adoption = Adoption {
             from: Bytes::from_static(b"x"),
-            in_pieces: true,
+            stream: None,
             staged: Staged::default(),
             kept: vec![],
             replaced: None,

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::{Bytes, BytesMut};
-use storage::adoption::{Adoption, PIECE_BYTES, Staged, pack_cell};
+use bytes::Bytes;
+use storage::adoption::{Adoption, KeyEncoding, Staged, StreamEncoder};
 use storage::backup_archive::{About, Unpacker, pack};
 use storage::table::CompactOptions;
 use storage::{Batch, Change, Committed, FsDisk, LsmTable, Outcome, SnapshotStore, Table, Write};
@@ -104,15 +104,13 @@ fn cost_of_each_step() {
         unpacker.finish().unwrap()
     });
     let pieces = timed("cut into pieces", || {
-        let (mut stream, mut pieces) = (BytesMut::new(), Vec::new());
+        let (mut stream, mut pieces) = (StreamEncoder::new(KeyEncoding::PrefixCompressed), Vec::new());
         for record in archive.state.records().unwrap() {
             let record = record.unwrap();
-            pack_cell(&mut stream, &record.key, &record.cell.value);
-            while stream.len() >= PIECE_BYTES {
-                pieces.push(stream.split_to(PIECE_BYTES).freeze());
-            }
+            stream.push(&record.key, &record.cell.value);
+            pieces.extend(std::iter::from_fn(|| stream.full_piece()));
         }
-        pieces.push(stream.freeze());
+        pieces.extend(stream.last_piece());
         pieces
     });
     let mut staged = Staged::default();
@@ -133,7 +131,7 @@ fn cost_of_each_step() {
     let before = table.applied();
     let adoption = Adoption {
         from: Bytes::from_static(b"\xf0"),
-        in_pieces: true,
+        stream: Some(KeyEncoding::PrefixCompressed),
         staged,
         kept: Vec::new(),
         replaced: None,

@@ -23,7 +23,7 @@ use raft::{
     AppendStream, ChangeError, ChangeOptions, Compaction, Flushing, Heirs, Inbound, Member, MemberChange, MembersView, Observer, Parts,
     Peer, ProposeError, Raft, ReadConsistency, RefusalKind, Role, Timing, Transport, TransportError,
 };
-use storage::adoption::{Adoption, Staged};
+use storage::adoption::{Adoption, KeyEncoding, Staged};
 use storage::feature_level::{FEATURE_LEVELS, LevelRecord};
 use storage::{Batch, Disk, Expectation, Log, LogOptions, MemoryDisk, MemoryTable, SnapshotStore, TableView, Write};
 use types::{FeatureLevel, FeatureLevels, Index, NodeId, Revision, SystemClock};
@@ -591,7 +591,7 @@ async fn a_raised_level_opens_the_gate_on_every_node() {
     nodes[0].propose(put("k", "v", None)).await.unwrap();
     let adoption = Adoption {
         from: Bytes::from_static(b"staged/"),
-        in_pieces: true,
+        stream: Some(KeyEncoding::Whole),
         staged: Staged { keys: 1, ..Staged::default() },
         kept: vec![],
         replaced: None,

@@ -8,11 +8,11 @@ use std::ops::{Bound, ControlFlow};
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use types::{Index, Position, Revision, Term};
 
 use super::{Applied, ApplyError, Cell, Change, Committed, MEMBERSHIP_BYTES_MAX, MemoryTable, Outcome, Table, TableView};
-use crate::adoption::{Adoption, Staged, first_cells, pack_cell, staged_below};
+use crate::adoption::{Adoption, KeyEncoding, Staged, StreamEncoder, first_cells, staged_below};
 use crate::batch::{Batch, Expectation, Write};
 use crate::disk::{Dice, MemoryDisk};
 use crate::hash::StateHash;
@@ -429,15 +429,18 @@ pub fn a_snapshot_takes_the_place_of_everything(make: Make<'_>) {
 /// theirs; something else staged, or an expectation that fails, changes nothing.
 pub fn an_adoption_takes_the_place_of_everything_or_changes_nothing(make: Make<'_>) {
     let cells = [("a", "new"), ("b", ""), ("kept/x", "not taken"), ("written", "not this")];
-    adopt_all(make, false, &cells.map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec())));
-    let mut stream = BytesMut::new();
-    cells.iter().for_each(|(key, value)| pack_cell(&mut stream, key.as_bytes(), value.as_bytes()));
-    let pieces: Vec<_> = stream.chunks(11).enumerate().map(|(number, piece)| (vec![b'b', number as u8], piece.to_vec())).collect();
-    adopt_all(make, true, &pieces);
+    adopt_all(make, None, &cells.map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec())));
+    for keys in [KeyEncoding::Whole, KeyEncoding::PrefixCompressed] {
+        let mut encoder = StreamEncoder::new(keys);
+        cells.iter().for_each(|(key, value)| encoder.push(key.as_bytes(), value.as_bytes()));
+        let stream = encoder.last_piece().expect("it has cells");
+        let pieces: Vec<_> = stream.chunks(11).enumerate().map(|(number, piece)| (vec![b'b', number as u8], piece.to_vec())).collect();
+        adopt_all(make, Some(keys), &pieces);
+    }
 }
 
 /// `lies`: what is staged.
-fn adopt_all(make: Make<'_>, in_pieces: bool, lies: &[(Vec<u8>, Vec<u8>)]) {
+fn adopt_all(make: Make<'_>, stream: Option<KeyEncoding>, lies: &[(Vec<u8>, Vec<u8>)]) {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     let table = make();
     let writes =
@@ -454,7 +457,7 @@ fn adopt_all(make: Make<'_>, in_pieces: bool, lies: &[(Vec<u8>, Vec<u8>)]) {
     lies.iter().for_each(|(key, value)| staged.add(key, value));
     let adoption = Adoption {
         from: bytes("~"),
-        in_pieces,
+        stream,
         staged,
         kept: vec![bytes("kept/"), bytes("kept")],
         replaced: None,
@@ -502,14 +505,14 @@ pub fn what_an_adoption_replaces_can_be_brought_back(make: Make<'_>) {
     // More than one piece.
     let large = "x".repeat(400_000);
     let old = [("a", "old"), ("b", ""), ("c", &*large), ("d", &*large), ("e", &*large), ("z", "old")];
-    let mut stream = BytesMut::new();
-    pack_cell(&mut stream, b"a", b"new");
-    let stream = String::from_utf8(stream.to_vec()).expect("lengths below 128");
+    let mut stream = StreamEncoder::new(KeyEncoding::Whole);
+    stream.push(b"a", b"new");
+    let stream = String::from_utf8(stream.last_piece().expect("it has a cell").to_vec()).expect("lengths below 128");
     apply(&*table, &[batch(0, &[], &old.map(|(key, value)| (key, Some(value)))), batch(1, &[], &[("~0", Some(&*stream))])]);
     let adopt = |index: u64, from: &str, replaced: Option<&str>| {
         let staged = staged_below(&*table.view().expect("readable"), from.as_bytes()).expect("readable");
         let (from, replaced) = (bytes(from), replaced.map(bytes));
-        let adoption = Adoption { from, in_pieces: true, staged, kept: Vec::new(), replaced, batch: Batch::default() };
+        let adoption = Adoption { from, stream: Some(KeyEncoding::Whole), staged, kept: Vec::new(), replaced, batch: Batch::default() };
         assert_eq!(apply(&*table, &[Committed { position: at(1, index), change: Change::Adopt(adoption) }]), [Outcome::Applied]);
         cells(&*table.view().expect("readable"))
     };
