@@ -6,7 +6,7 @@
 //! it is refused where the log has gone [`WINDOW`] entries further, and the ids of that many entries are remembered.
 //! Knows neither keys nor what they are made of: that is [`ProposalKeys`].
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -144,8 +144,8 @@ impl Records {
 struct Recent {
     entries: BTreeMap<u128, Index>,
     order: VecDeque<(Index, u128)>,
-    /// Being appended by this leader.
-    under_way: BTreeSet<u128>,
+    /// Being appended by this leader, with their anchors.
+    under_way: BTreeMap<u128, Index>,
     /// Taken by this follower, and not appended yet. Apart from the others: made-up ones must not push those out.
     taken: BTreeMap<u128, Index>,
     taken_order: VecDeque<u128>,
@@ -161,6 +161,10 @@ impl Recent {
             self.covered_from = Index(index.0.saturating_sub(1)).max(self.covered_from);
         }
         self.last = Some(index);
+        // A call that was cancelled does not report the end of its proposals. These are too old to be begun again.
+        if index.0.is_multiple_of(WINDOW) {
+            self.under_way.retain(|_, anchor| anchor.0.saturating_add(REMEMBERED) >= index.0);
+        }
         if let Some(id) = id {
             self.under_way.remove(&id);
             self.taken.remove(&id);
@@ -198,14 +202,14 @@ impl Recent {
     /// Whether the leader may append it: it has not done so before.
     fn begin(&mut self, proven: &Proven) -> Result<(), Refused> {
         let last = self.last.unwrap_or_default();
-        if self.entries.contains_key(&proven.id) || !self.under_way.insert(proven.id) {
+        if self.entries.contains_key(&proven.id) || self.under_way.contains_key(&proven.id) {
             return Err(Refused::Repeated);
         }
         let is_fresh = proven.anchor >= self.covered_from && proven.anchor.0.saturating_add(WINDOW) >= last.0;
         if !is_fresh {
-            self.under_way.remove(&proven.id);
             return Err(Refused::Stale);
         }
+        self.under_way.insert(proven.id, proven.anchor);
         Ok(())
     }
 
@@ -641,6 +645,18 @@ mod tests {
 
     fn proven(by: &Node, change: &Change, anchor: u64, signed: bool) -> Bytes {
         by.proofs.prove(&encoded(change), Need::of(change), Index(anchor), signed).unwrap()
+    }
+
+    #[test]
+    fn a_proposal_of_a_cancelled_call_is_forgotten_once_it_is_too_old_to_repeat() {
+        let (leader, secret) = (node("n1"), change(b"\x01name"));
+        let proposal = proven(&node("n2"), &secret, 15, false);
+        leader.proofs.begin(&proposal, &secret).unwrap();
+        for index in 16..=REMEMBERED + WINDOW {
+            leader.proofs.appended(Index(index), None);
+            assert!(!index.is_multiple_of(1024) || leader.proofs.begin(&proposal, &secret).is_err(), "{index}");
+        }
+        assert!(leader.proofs.recent().under_way.is_empty());
     }
 
     #[test]
