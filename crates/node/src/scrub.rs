@@ -130,7 +130,7 @@ fn journal(disk: &dyn Disk, folder: &Path) -> std::io::Result<Vec<String>> {
     let mut reports = Vec::new();
     for (_, name) in numbered {
         let path = folder.join(name);
-        disk.open(&path, storage::disk::OpenMode::Read)?.forget_cached();
+        disk.open(&path, storage::disk::OpenMode::Read)?.forget_cached(storage::disk::WHOLE_FILE);
         reports.push((verifier.file(&read_whole(disk, &path, bytes_max)?), path));
     }
     let mut damage = Vec::new();

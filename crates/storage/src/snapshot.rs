@@ -22,7 +22,9 @@ use self::hasher::Hasher;
 use crate::backup_archive::PackError;
 use crate::batch::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::codec::{POSITION_BYTES, Reader, common_prefix_bytes, length_field, put_position};
-use crate::disk::{Disk, DiskFile, OpenMode, Priority, TEMPORARY_SUFFIX, WriteBack, is_missing, remove_temporary, restore_folder};
+use crate::disk::{
+    Disk, DiskFile, OpenMode, Priority, TEMPORARY_SUFFIX, WHOLE_FILE, WriteBack, is_missing, remove_temporary, restore_folder,
+};
 use crate::gzip::{GzipWriter, REPEAT_BYTES_MIN, REPEAT_DISTANCE_MAX, Repeat};
 use crate::hash::StateHash;
 use crate::scrub::{IoThrottle, Stopped};
@@ -262,7 +264,7 @@ impl SnapshotStore {
     /// [`VerifyError::Damaged`] with file and offset.
     pub fn verify(&self, pace: &IoThrottle) -> Result<bool, VerifyError> {
         let Some(SnapshotSource { file, path, info }) = self.reopen()? else { return Ok(false) };
-        file.forget_cached();
+        file.forget_cached(WHOLE_FILE);
         let mut scan = Scan::start(file, &path, Pass::first())?;
         loop {
             let offset = scan.offset;
@@ -272,6 +274,7 @@ impl SnapshotStore {
                 break;
             }
         }
+        scan.file.forget_cached(WHOLE_FILE);
         match scan.applied == info.applied {
             true => Ok(true),
             false => Err(scan.corrupt("it is another snapshot than the one that was kept").into()),
@@ -423,7 +426,7 @@ impl Sink for Temporary {
         self.written += bytes.len() as u64;
         let is_synced = self.write_back.advance(&*self.file, bytes.len()).map_err(|source| self.io(source))?;
         if is_synced && !self.is_read_soon {
-            self.file.forget_cached();
+            self.file.forget_cached(WHOLE_FILE);
         }
         Ok(())
     }

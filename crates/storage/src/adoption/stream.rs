@@ -194,6 +194,20 @@ mod tests {
     }
 
     #[test]
+    fn a_stream_with_any_byte_changed_is_refused_or_has_rising_keys_however_it_is_cut() {
+        for keys in [Whole, PrefixCompressed] {
+            let stream = encode(keys, &sample()).concat();
+            for (at, byte) in (0..stream.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+                let mut changed = stream.clone();
+                changed[at] = byte;
+                let cells = decode(keys, &changed, changed.len());
+                assert_eq!(decode(keys, &changed, 1), cells, "{keys:?}, {byte} at {at}");
+                assert!(cells.is_none_or(|cells| cells.is_sorted_by(|one, next| one.0 < next.0)), "{keys:?}, {byte} at {at}");
+            }
+        }
+    }
+
+    #[test]
     fn nothing_is_buffered_after_an_impossible_length() {
         for head in [[1, 0, 1, 0, 0, 0, 0, 0, 0, 0], [0, 0, 1, 0, 1, 0, 0, 0, 0, 0], [0, 0, 1, 0, 0, 0, 1, 0, 0, 1]] {
             let mut decoder = StreamDecoder::new(PrefixCompressed);

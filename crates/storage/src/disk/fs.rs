@@ -4,11 +4,17 @@
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io;
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
+use rustix::fs::Advice;
+
+use super::read_around::ReadAround;
 use super::reclaim::{InUse, Reclaimer, Removed, STEP_BYTES};
 use super::{Disk, DiskFile, DiskLock, OpenMode, parent, remove_if_present};
 
@@ -58,7 +64,7 @@ impl Disk for FsDisk {
         if mode == OpenMode::Create {
             file.set_permissions(Permissions::from_mode(FILE_MODE))?;
         }
-        Ok(Arc::new(FsFile { file, _in_use }))
+        Ok(Arc::new(FsFile { file, reports_misses: AtomicBool::new(true), around: Mutex::default(), _in_use }))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -129,7 +135,21 @@ impl Disk for FsDisk {
 
 struct FsFile {
     file: File,
+    /// Whether a read can ask for cached bytes only (`RWF_NOWAIT`, preadv2(2)). Not every file system supports that.
+    reports_misses: AtomicBool,
+    around: Mutex<ReadAround>,
     _in_use: InUse,
+}
+
+impl FsFile {
+    fn advise(&self, range: Range<u64>, advice: Advice) {
+        // To the system, a length of zero means the rest of the file.
+        if let Some(length) = NonZeroU64::new(range.end.saturating_sub(range.start))
+            && let Err(error) = rustix::fs::fadvise(&self.file, range.start, Some(length), advice)
+        {
+            tracing::debug!(%error, ?advice, "cannot advise the page cache");
+        }
+    }
 }
 
 impl DiskFile for FsFile {
@@ -155,11 +175,28 @@ impl DiskFile for FsFile {
         Ok(self.file.metadata()?.blocks().saturating_mul(512))
     }
 
-    fn forget_cached(&self) {
-        // Of pages that were written and not synced it is no promise, and nothing is lost: those stay.
-        if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
-            tracing::debug!(%error, "have a file read from the disk");
+    fn forget_cached(&self, range: Range<u64>) {
+        self.advise(range, Advice::DontNeed);
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_around(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        use rustix::io::{Errno, ReadWriteFlags, preadv2};
+        if self.reports_misses.load(Relaxed) {
+            match preadv2(&self.file, &mut [io::IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) {
+                Ok(count) if count == out.len() => return Ok(()),
+                Ok(_) | Err(Errno::AGAIN | Errno::INTR) => {
+                    let file_bytes = self.len()?;
+                    let range = self.around.lock().expect("counting does not panic").after_miss(offset, file_bytes, Instant::now());
+                    if let Some(range) = range {
+                        self.advise(range, Advice::WillNeed);
+                    }
+                }
+                // If the disk has failed, the ordinary read reports it.
+                Err(_) => self.reports_misses.store(false, Relaxed),
+            }
         }
+        self.read_exact_at(out, offset)
     }
 
     fn rest(&self, duration: Duration) -> bool {
@@ -179,8 +216,28 @@ impl DiskFile for FsFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::read_around::READ_AROUND_BYTES;
     use crate::disk::reclaim::FREE_BYTES_MIN;
     use crate::disk::reclaim::tests::await_reclaimer;
+
+    #[test]
+    fn read_around_returns_the_same_bytes_from_cache_and_disk() {
+        const FILE_BYTES: u64 = 4 * READ_AROUND_BYTES;
+        let content: Vec<u8> = (0..FILE_BYTES).map(|at| (at % 251) as u8).collect();
+        // The second is a tmpfs, which may not support RWF_NOWAIT.
+        for folder in std::iter::once(tempfile::tempdir().unwrap()).chain(tempfile::tempdir_in("/dev/shm")) {
+            let (file, mut out) = (FsDisk.open(&folder.path().join("run"), OpenMode::Create).unwrap(), [0; 2000]);
+            file.write_at(&content, 0).and_then(|()| file.sync_data()).unwrap();
+            for dropped in [0..0, crate::disk::WHOLE_FILE, READ_AROUND_BYTES..FILE_BYTES] {
+                for offset in [0, READ_AROUND_BYTES - 1000, FILE_BYTES - 2000] {
+                    file.forget_cached(dropped.clone());
+                    file.read_around(&mut out, offset).unwrap();
+                    assert!(content[offset as usize..].starts_with(&out), "{dropped:?}, {offset}");
+                }
+                assert_eq!(file.read_around(&mut out, FILE_BYTES - 1).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+            }
+        }
+    }
 
     #[test]
     fn files_and_folders_are_for_the_owner_only() {

@@ -8,12 +8,16 @@
 mod fs;
 mod memory;
 mod mirrored_file;
+#[cfg(test)]
+pub(crate) mod observed;
 mod ram;
+mod read_around;
 mod reclaim;
 mod write_back;
 
 use std::any::Any;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,8 +83,9 @@ pub trait DiskFile: Send + Sync + 'static {
     fn allocated_bytes(&self) -> io::Result<u64> {
         self.len()
     }
-    /// Has the next reads come from the disk and not from the system's memory, where it can: of use to who looks for rot.
-    fn forget_cached(&self) {}
+    /// Drops a range from the system's page cache, where it can, so that its next read comes from the disk. Pages that are not synced yet stay, and so do
+    /// pages that lie partly outside the range.
+    fn forget_cached(&self, _range: Range<u64>) {}
     /// Leaves the disk to others for this long, and returns whether it did. A disk in memory does not.
     fn rest(&self, _duration: Duration) -> bool {
         false
@@ -102,7 +107,16 @@ pub trait DiskFile: Send + Sync + 'static {
         }
         Ok(())
     }
+
+    /// Like [`DiskFile::read_exact_at`], for a small read at a random place of a file that belongs in the page cache. If the bytes are not there, the system
+    /// also loads their neighbours (read-around).
+    fn read_around(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_exact_at(out, offset)
+    }
 }
+
+/// The range of a whole file, of any length.
+pub const WHOLE_FILE: Range<u64> = 0..i64::MAX.unsigned_abs();
 
 /// A held lock; dropping it unlocks.
 pub struct DiskLock(#[expect(dead_code, reason = "held for its Drop")] Box<dyn Any + Send + Sync>);

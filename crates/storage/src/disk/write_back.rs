@@ -37,6 +37,11 @@ impl WriteBack {
         WriteBack { priority, bytes_left, began: Instant::now() }
     }
 
+    /// Makes the rest of the file foreground work.
+    pub(crate) fn hurry(&mut self) {
+        self.priority = Priority::Foreground;
+    }
+
     /// Counts bytes that were written to `file`, and syncs it if they complete a step. Returns whether it did.
     pub(crate) fn advance(&mut self, file: &dyn DiskFile, bytes: usize) -> io::Result<bool> {
         self.bytes_left = self.bytes_left.saturating_sub(bytes);

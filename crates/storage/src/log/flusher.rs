@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use types::Index;
 
+use super::drop_behind::DropBehind;
 use super::frame::{Checkpoint, Mark, Record, SegmentHead, put_frame};
 use super::locations::Location;
 use super::{Action, LogEntry, LogFailure, LogOptions, OpenError, Queued, SEGMENT_BYTES_MAX, Segment, Shared};
@@ -123,6 +124,7 @@ impl Flusher {
         for queued in round.drain(..) {
             (queued.done)(Ok(()));
         }
+        self.writer.drop_behind.drop_old();
         if let Err(error) = self.trim() {
             self.fail(round, Some(error));
             return Step::Failed;
@@ -243,6 +245,7 @@ pub(super) struct Writer {
     pub(super) durable: u64,
     pub(super) mark: Arc<dyn DiskFile>,
     pub(super) buffer: Vec<u8>,
+    pub(super) drop_behind: DropBehind,
     pub(super) counts: Counts,
 }
 
@@ -300,6 +303,7 @@ impl Writer {
         }
         let Segment { path, file } = &*current.segment;
         file.write_at(&self.buffer, current.bytes).map_err(|source| WriteError { file: path.clone(), source })?;
+        self.drop_behind.note_written(file, current.bytes..end);
         current.bytes = end;
         self.counts.bytes_written += self.buffer.len() as u64;
         self.buffer.clear();

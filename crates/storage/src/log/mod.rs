@@ -6,6 +6,7 @@
 //! [`OpenError::Corrupt`] with file and offset.
 //! Knows nothing of what entries and votes mean, nor of threads: [`Flusher`] is run by whoever likes.
 
+mod drop_behind;
 mod flusher;
 mod frame;
 mod locations;

@@ -11,13 +11,14 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use types::Index;
 
+use super::drop_behind::DropBehind;
 use super::flusher::{Counts, SegmentState, Writer, mark_path, segment_number, segment_path};
 use super::frame::{
     Checkpoint, FRAME_HEAD_BYTES, FrameHead, HeadError, MARK_BYTES, Mark, Record, SEGMENT_HEAD_BYTES, SegmentHead, frame_is_intact,
 };
 use super::locations::Location;
 use super::{Entries, LogOptions, OpenError, Segment, VerifyError, check_next};
-use crate::disk::{Disk, DiskFile, OpenMode, read_whole, remove_temporary, write_whole};
+use crate::disk::{Disk, DiskFile, OpenMode, WHOLE_FILE, read_whole, remove_temporary, write_whole};
 use crate::scrub::IoThrottle;
 
 const WINDOW_BYTES: usize = 1 << 20;
@@ -72,6 +73,7 @@ pub(super) fn open(disk: &Arc<dyn Disk>, dir: &Path, options: &LogOptions) -> Re
         durable: replay.sequence,
         mark: mark_file,
         buffer: Vec::new(),
+        drop_behind: DropBehind::default(),
         counts: Counts::default(),
     };
     if writer.segments.is_empty() {
@@ -95,7 +97,7 @@ pub(super) fn open(disk: &Arc<dyn Disk>, dir: &Path, options: &LogOptions) -> Re
 pub(super) fn verify(segments: &[(u32, Arc<Segment>)], last_bytes: u64, pace: &IoThrottle) -> Result<(), VerifyError> {
     let mut replay = Replay::new(None);
     for (at, (number, segment)) in segments.iter().enumerate() {
-        segment.file.forget_cached();
+        segment.file.forget_cached(WHOLE_FILE);
         let mut window = Window::new(segment)?;
         if at + 1 == segments.len() {
             if window.length < last_bytes {
@@ -110,6 +112,7 @@ pub(super) fn verify(segments: &[(u32, Arc<Segment>)], last_bytes: u64, pace: &I
             (replay.sequence, replay.checksum) = (head.sequence, head.checksum);
             pace.pass(window.offset - offset)?;
         }
+        segment.file.forget_cached(WHOLE_FILE);
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use super::flusher::{mark_path, segment_path};
 use super::*;
 use crate::disk::Dice;
+use crate::disk::observed::{DiskCall, ObservedDisk};
 use crate::disk::{Fault, FaultPoint, FsDisk, MemoryDisk};
 
 const DIR: &str = "/n1/log";
@@ -541,69 +542,23 @@ fn after_a_failure_nothing_is_done_ever_again() {
     }
 }
 
-/// A disk that does something else while it syncs.
-struct Meanwhile(MemoryDisk, Action);
-
-type Action = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
-
-struct MeanwhileFile(Arc<dyn DiskFile>, Action);
-
-impl Disk for Meanwhile {
-    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.0.create_dir_all(dir)
+#[test]
+fn all_but_the_end_of_the_log_leaves_the_page_cache() {
+    let (disk, calls) = ObservedDisk::recording();
+    let (log, mut flusher) = Log::open(disk, dir(), small(3 << 20)).unwrap();
+    // Four segments of three steps and a few bytes.
+    for index in 0..24 {
+        now(&mut flusher, |done| log.append(vec![entry(1, index, &"x".repeat(1 << 19))], done)).unwrap();
     }
-    fn open(&self, path: &Path, mode: crate::disk::OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(MeanwhileFile(self.0.open(path, mode)?, Arc::clone(&self.1))))
-    }
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.0.exists(path)
-    }
-    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.0.list(dir)
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
-    }
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.sync_dir(dir)
-    }
-    fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
-        self.0.free_bytes(dir)
-    }
-    fn try_lock(&self, path: &Path) -> io::Result<Option<crate::disk::DiskLock>> {
-        self.0.try_lock(path)
-    }
-}
-
-impl DiskFile for MeanwhileFile {
-    fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(out, offset)
-    }
-    fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_at(data, offset)
-    }
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.set_len(length)
-    }
-    fn sync_data(&self) -> io::Result<()> {
-        if let Some(action) = self.1.lock().unwrap().take() {
-            action();
-        }
-        self.0.sync_data()
-    }
+    let mut calls = calls.lock().unwrap().clone();
+    calls.retain(|call| matches!(call, DiskCall::ForgetCached(_)));
+    assert_eq!(calls, [1, 2, 3, 4, 1, 2, 3, 4].map(|mib| DiskCall::ForgetCached(0..mib << 20)));
 }
 
 #[test]
 fn an_entry_replaced_while_its_forerunner_is_written_is_read_as_the_new_one() {
-    let action = Arc::new(Mutex::new(None::<Box<dyn FnOnce() + Send>>));
-    let disk = Meanwhile(MemoryDisk::new(), Arc::clone(&action));
-    let (log, mut flusher) = Log::open(Arc::new(disk), dir(), LogOptions { cache_bytes: 0, ..plain() }).unwrap();
+    let (disk, action) = ObservedDisk::interrupting(&MemoryDisk::new(), DiskCall::Sync);
+    let (log, mut flusher) = Log::open(disk, dir(), LogOptions { cache_bytes: 0, ..plain() }).unwrap();
     log.append(entries(1, 0..4), Box::new(|_| {}));
     let other = log.clone();
     *action.lock().unwrap() = Some(Box::new(move || {

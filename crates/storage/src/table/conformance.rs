@@ -428,7 +428,7 @@ pub fn a_snapshot_takes_the_place_of_everything(make: Make<'_>) {
 /// What was staged is there afterwards, with the entry's revision, and nothing else but what is kept or written; views taken before keep
 /// theirs; something else staged, or an expectation that fails, changes nothing.
 pub fn an_adoption_takes_the_place_of_everything_or_changes_nothing(make: Make<'_>) {
-    let cells = [("a", "new"), ("b", ""), ("kept/x", "not taken"), ("written", "not this")];
+    let cells = [("a", "new"), ("b", ""), ("kept/x", "not taken"), ("kept/y", "shares a prefix"), ("written", "not this")];
     adopt_all(make, None, &cells.map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec())));
     for keys in [KeyEncoding::Whole, KeyEncoding::PrefixCompressed] {
         let mut encoder = StreamEncoder::new(keys);

@@ -13,6 +13,7 @@ use crate::driver::Subject;
 
 const TAR: &[u8] = include_bytes!("../../../golden/storage/backup-v1.tar");
 const ADOPTION: &[u8] = include_bytes!("../../../golden/storage/adoption-v2.bin");
+const COMPRESSED_ADOPTION: &[u8] = include_bytes!("../../../golden/storage/adoption-v6.keeping.bin");
 const BATCH: &[u8] = include_bytes!("../../../golden/storage/batch-v1.bin");
 /// The state of a small backup is smaller than this.
 const STATE_BYTES_MAX: u64 = 1 << 20;
@@ -22,7 +23,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     // The first byte says what the rest is: a tar that is packed first, a file as it is, or a proposal.
     let with = |kind: u8, bytes: &[u8]| [&[kind], bytes].concat();
     let cuts = [512, 1024, 2048, TAR.len() - 1024].map(|length| with(0, &TAR[..length.min(TAR.len())]));
-    let whole = [with(0, TAR), with(1, &gzipped(TAR)), with(2, ADOPTION), with(2, BATCH)];
+    let whole = [with(0, TAR), with(1, &gzipped(TAR)), with(2, ADOPTION), with(2, COMPRESSED_ADOPTION), with(2, BATCH)];
     whole.into_iter().chain(cuts).collect()
 }
 

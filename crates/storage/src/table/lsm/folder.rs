@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::manifest::{Manifest, manifest_path};
-use super::run::{Run, run_number, run_path};
+use super::run::{ReadFrom, Run, run_number, run_path};
 use super::writer::RunWriter;
 use super::{FileError, OpenError};
 use crate::disk::{Disk, Priority, is_missing, parent, remove_temporary, restore_folder};
@@ -51,7 +51,7 @@ impl TableFolder {
         let manifest = Manifest::read(&*disk, path)?;
         let open = |info| -> Result<Arc<Run>, OpenError> {
             let run = Run::open(&*disk, path, info)?;
-            match run.verify(&IoThrottle::unbounded()) {
+            match run.verify(&IoThrottle::unbounded(), ReadFrom::Cache) {
                 Err(ScrubError::File(error)) => Err(error),
                 Err(error) => unreachable!("an unbounded check of a file fails for that file only: {error}"),
                 Ok(()) => Ok(Arc::new(run)),

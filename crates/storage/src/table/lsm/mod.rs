@@ -24,12 +24,13 @@ mod writer;
 use std::io;
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use types::{Index, Position};
 
 use self::folder::{Flushed, TableFolder};
-use self::run::Run;
+use self::run::{ReadFrom, Run};
 use self::view::{Applying, View};
 use super::memtable::Memtable;
 use super::revision_cache::RevisionCache;
@@ -130,6 +131,8 @@ pub struct LsmTable {
     compacting: Mutex<()>,
     /// Held while the manifest changes: by a flush or a replacement from start to end, and by a merge at its end.
     files: Mutex<Files>,
+    /// Callers that wait for `files` while no entry is applied. A flush does not rest meanwhile.
+    urgent_waiters: AtomicUsize,
     /// Held by an apply or a replacement, and by a flush while it freezes the active memtable.
     applying: Mutex<RevisionCache>,
     /// Held for a few lines.
@@ -173,6 +176,7 @@ impl LsmTable {
             folder,
             compacting: Mutex::new(()),
             files: Mutex::new(Files { flushed, merging: None }),
+            urgent_waiters: AtomicUsize::new(0),
             applying: Mutex::default(),
             published: Mutex::new(Published { view: Arc::new(view), durable, is_unusable: false }),
         })
@@ -185,6 +189,14 @@ impl LsmTable {
 
     fn files(&self) -> MutexGuard<'_, Files> {
         self.files.lock().expect(LOCK)
+    }
+
+    /// Like [`LsmTable::files`], but a flush that is under way goes on at full speed.
+    fn files_urgently(&self) -> MutexGuard<'_, Files> {
+        self.urgent_waiters.fetch_add(1, Relaxed);
+        let files = self.files();
+        self.urgent_waiters.fetch_sub(1, Relaxed);
+        files
     }
 
     fn published(&self) -> MutexGuard<'_, Published> {
@@ -253,7 +265,7 @@ impl LsmTable {
 
     /// Carries out an adoption. Its cells go straight into runs, so memory holds none of them.
     fn adopt(&self, position: Position, adoption: &Adoption) -> Result<Outcome, ApplyError> {
-        let mut files = self.files();
+        let mut files = self.files_urgently();
         let mut known = self.applying.lock().expect(LOCK);
         known.clear();
         let view = self.current()?;
@@ -309,6 +321,9 @@ impl LsmTable {
         let mut writer = self.folder.create_run(self.priority())?;
         let mut changes = memtable.cursor(Bound::Unbounded, Bound::Unbounded, u64::MAX);
         while let Some((key, cell)) = changes.next() {
+            if self.urgent_waiters.load(Relaxed) > 0 {
+                writer.hurry();
+            }
             writer.put(&key, cell.as_ref().map(|cell| (cell.revision, &cell.value[..])))?;
         }
         writer.finish()
@@ -336,7 +351,7 @@ impl Table for LsmTable {
     }
 
     fn flush(&self) -> Result<Option<Position>, FlushError> {
-        let mut files = self.files();
+        let mut files = if self.is_full() { self.files_urgently() } else { self.files() };
         let (memtable, applied) = {
             let _applying = self.applying.lock().expect(LOCK);
             let view = self.current()?;
@@ -399,8 +414,7 @@ impl Table for LsmTable {
             files.flushed.clone()
         };
         for run in runs.iter() {
-            run.forget_cached();
-            run.verify(throttle)?;
+            run.verify(throttle, ReadFrom::Disk)?;
         }
         // Right checksums do not show a defect of this program or of its memory. The totals do.
         let mut found = Applied { position: applied.position, membership: applied.membership.clone(), ..Applied::default() };
@@ -423,7 +437,7 @@ impl Table for LsmTable {
     }
 
     fn replace(&self, snapshot: &mut SnapshotReader) -> Result<(), ReplaceError> {
-        let mut files = self.files();
+        let mut files = self.files_urgently();
         let mut known = self.applying.lock().expect(LOCK);
         known.clear();
         let (view, applied) = (self.current()?, snapshot.applied().clone());

@@ -30,6 +30,8 @@ pub(super) const FIELD_BYTES: usize = 4;
 const READ_AHEAD_BYTES_MAX: usize = 128 << 10;
 /// A lookup reads a block of up to this size to the stack, which is in the processor's cache. Only a large value or key makes a larger one.
 const STACK_BLOCK_BYTES: usize = BLOCK_BYTES + 512;
+/// What a scrub drops from the page cache at once, in bytes. The cache holds a file in aligned pieces of up to this size, where pages have 4 KiB.
+pub(super) const UNCACHED_STEP_BYTES: u64 = 2 << 20;
 
 const SUFFIX: &str = ".run";
 
@@ -46,6 +48,15 @@ pub(super) fn run_number(name: &str) -> Option<u64> {
 /// The checksum of the block at `offset`, over its length and its entries.
 pub(super) fn block_checksum(offset: u64, content: &[u8]) -> u32 {
     crc32c::crc32c_append(offset as u32 ^ (offset >> 32) as u32, content)
+}
+
+/// Which copy of a run is verified.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadFrom {
+    /// The page cache's, if it has one.
+    Cache,
+    /// The disk's.
+    Disk,
 }
 
 /// An open run. It stays readable after its file is removed.
@@ -98,7 +109,7 @@ impl Run {
             on_heap = vec![0; length];
             &mut on_heap
         });
-        read_exact(&*self.file, &self.path, bytes, block.start)?;
+        self.file.read_around(bytes, block.start).map_err(|source| read_error(&self.path, source))?;
         let mut entries = self.check_block(bytes, block.start)?;
         let mut search = Search::new(key);
         while !entries.is_empty() {
@@ -133,23 +144,27 @@ impl Run {
     }
 
     /// Reads the whole file and verifies every checksum.
-    pub(super) fn verify(&self, throttle: &IoThrottle) -> Result<(), ScrubError> {
-        let tail = read_tail(&*self.file, &self.path, &self.info).map_err(OpenError::from)?;
-        throttle.pass(tail.len() as u64)?;
+    pub(super) fn verify(&self, throttle: &IoThrottle, source: ReadFrom) -> Result<(), ScrubError> {
+        // Step by step, just ahead of the reading: lookups need the rest of the file in the cache.
+        let mut dropped = 0;
+        let mut drop_cached = |until: u64| {
+            let end = until.next_multiple_of(UNCACHED_STEP_BYTES);
+            if source == ReadFrom::Disk && end > dropped {
+                self.file.forget_cached(std::mem::replace(&mut dropped, end)..end);
+            }
+        };
         let (mut blocks, mut checksum) = (Blocks::new(self, 0..READ_AHEAD_BYTES_MAX as u64), 0);
-        while let Some(entries) = blocks.next().map_err(OpenError::from)? {
+        while let Some(entries) = blocks.next(&mut drop_cached).map_err(OpenError::from)? {
             checksum = crc32c::crc32c_append(checksum, &blocks.buffer[entries.end..][..FIELD_BYTES]);
             throttle.pass((entries.len() + 2 * FIELD_BYTES) as u64)?;
         }
+        drop_cached(self.info.file_bytes());
+        let tail = read_tail(&*self.file, &self.path, &self.info).map_err(OpenError::from)?;
+        throttle.pass(tail.len() as u64)?;
         if checksum != self.info.blocks_checksum {
             return Err(OpenError::from(FileError::corrupt(&self.path, "it has blocks of another run")).into());
         }
         Ok(())
-    }
-
-    /// Makes the next reads come from the disk, not from the operating system's cache.
-    pub(super) fn forget_cached(&self) {
-        self.file.forget_cached();
     }
 
     /// Returns the entries of a whole block.
@@ -177,18 +192,18 @@ fn read_tail(file: &dyn DiskFile, path: &Path, info: &RunInfo) -> Result<Bytes, 
         return Err(FileError::corrupt(path, format!("it has {length} bytes, not {}", info.file_bytes())));
     }
     let mut tail = vec![0; (length - info.blocks_bytes) as usize];
-    read_exact(file, path, &mut tail, info.blocks_bytes)?;
+    file.read_exact_at(&mut tail, info.blocks_bytes).map_err(|source| read_error(path, source))?;
     if crc32c::crc32c(&tail) != info.tail_checksum {
         return Err(FileError::corrupt(path, format!("index and filter at byte {} fail their checksum", info.blocks_bytes)));
     }
     Ok(tail.into())
 }
 
-fn read_exact(file: &dyn DiskFile, path: &Path, out: &mut [u8], offset: u64) -> Result<(), FileError> {
-    file.read_exact_at(out, offset).map_err(|source| match source.kind() {
+fn read_error(path: &Path, source: io::Error) -> FileError {
+    match source.kind() {
         io::ErrorKind::UnexpectedEof => FileError::corrupt(path, "it is cut short"),
         _ => FileError::io(path, source),
-    })
+    }
 }
 
 /// Reads the blocks of a run in order.
@@ -210,25 +225,26 @@ impl<'a> Blocks<'a> {
     }
 
     /// Verifies the next block, and returns where in the buffer its entries are. `None` at the end of the run.
-    fn next(&mut self) -> Result<Option<Range<usize>>, FileError> {
+    /// `before_read` is called with the end of each part of the file that is about to be read.
+    fn next(&mut self, mut before_read: impl FnMut(u64)) -> Result<Option<Range<usize>>, FileError> {
         if self.offset == self.run.info.blocks_bytes {
             return Ok(None);
         }
-        let start = self.fill(FIELD_BYTES)?;
+        let start = self.fill(FIELD_BYTES, &mut before_read)?;
         let length = u32::from_le_bytes(*self.buffer[start..].first_chunk().expect("the buffer was filled")) as usize;
         let block_bytes = length + 2 * FIELD_BYTES;
         // The length is not verified yet, and must not decide on an allocation of any size.
         if block_bytes > BLOCK_BYTES_MAX {
             return Err(self.run.corrupt_block(self.offset));
         }
-        let start = self.fill(block_bytes)?;
+        let start = self.fill(block_bytes, before_read)?;
         self.run.check_block(&self.buffer[start..][..block_bytes], self.offset)?;
         self.offset += block_bytes as u64;
         Ok(Some(start + FIELD_BYTES..start + FIELD_BYTES + length))
     }
 
     /// Buffers `bytes` bytes from the next block's offset on, and returns where in the buffer they begin.
-    fn fill(&mut self, bytes: usize) -> Result<usize, FileError> {
+    fn fill(&mut self, bytes: usize, before_read: impl FnOnce(u64)) -> Result<usize, FileError> {
         if self.offset + bytes as u64 > self.buffered.end {
             let left = self.run.info.blocks_bytes - self.offset;
             if bytes as u64 > left {
@@ -238,7 +254,8 @@ impl<'a> Blocks<'a> {
             if self.buffer.len() < length {
                 self.buffer = vec![0; length];
             }
-            read_exact(&*self.run.file, &self.run.path, &mut self.buffer[..length], self.offset)?;
+            before_read(self.offset + length as u64);
+            self.run.file.read_exact_at(&mut self.buffer[..length], self.offset).map_err(|source| read_error(&self.run.path, source))?;
             self.buffered = self.offset..self.offset + length as u64;
             self.read_ahead_bytes = (2 * length).min(READ_AHEAD_BYTES_MAX);
         }
@@ -270,7 +287,7 @@ impl RunCursor<'_> {
     /// Moves to the next entry. `false`: there is none, and the cursor must not be used again.
     pub(super) fn advance(&mut self) -> Result<bool, FileError> {
         while self.entries.is_empty() {
-            let Some(entries) = self.blocks.next()? else { return Ok(false) };
+            let Some(entries) = self.blocks.next(drop)? else { return Ok(false) };
             self.entries = entries;
         }
         let mut rest = &self.blocks.buffer[self.entries.clone()];

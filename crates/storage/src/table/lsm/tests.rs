@@ -12,7 +12,8 @@ use super::compaction::WAITING_RUNS_MAX;
 use super::manifest::{Manifest, manifest_path};
 use super::*;
 use crate::batch::{Batch, Write};
-use crate::disk::{Dice, DiskFile, DiskLock, Fault, FaultPoint, FsDisk, MemoryDisk, OpenMode};
+use crate::disk::observed::{DiskCall, ObservedDisk};
+use crate::disk::{Dice, Fault, FaultPoint, FsDisk, MemoryDisk, OpenMode};
 use crate::snapshot::SnapshotStore;
 use crate::table::conformance::{all, at, batch, cells, history};
 use crate::table::{Cell, Change, MemoryTable};
@@ -201,48 +202,11 @@ fn a_power_loss_after_a_kill_and_a_start_loses_nothing_that_the_start_found() {
     }
 }
 
-type Action = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
-
-/// A disk that does something else, once, when a file is created.
-struct Interrupted(MemoryDisk, Action);
-
-impl Disk for Interrupted {
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let action = self.1.lock().unwrap().take_if(|_| mode == OpenMode::Create);
-        action.into_iter().for_each(|action| action());
-        self.0.open(path, mode)
-    }
-    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.0.create_dir_all(dir)
-    }
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.0.exists(path)
-    }
-    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.0.list(dir)
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
-    }
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.sync_dir(dir)
-    }
-    fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
-        self.0.free_bytes(dir)
-    }
-    fn try_lock(&self, path: &Path) -> io::Result<Option<DiskLock>> {
-        self.0.try_lock(path)
-    }
-}
-
 /// A table of six runs. `action` runs inside its next flush or merge, on the same thread: if it waited for that, it would wait for ever.
 fn interrupted(disk: &MemoryDisk, action: impl FnOnce(&LsmTable) + Send + 'static) -> Arc<LsmTable> {
     drop(table_in_use(disk, 6));
-    let slot = Action::default();
-    let table = Arc::new(LsmTable::open(Arc::new(Interrupted(disk.clone(), Arc::clone(&slot))), folder()).unwrap());
+    let (disk, slot) = ObservedDisk::interrupting(disk, DiskCall::Create);
+    let table = Arc::new(LsmTable::open(disk, folder()).unwrap());
     let same = Arc::clone(&table);
     *slot.lock().unwrap() = Some(Box::new(move || action(&same)));
     table
@@ -499,4 +463,60 @@ fn a_newer_version_is_refused() {
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
     disk.set_content(&manifest_path(folder()), bytes);
     assert!(matches!(open(&disk), Err(OpenError::Version { version: 3, .. })));
+}
+
+/// Writes this many MiB, always to the same keys.
+fn write_mib(table: &dyn Table, mib: u8) {
+    let writes = (0..mib * 8).map(|number| Write { key: vec![number].into(), value: Some(vec![number; 128 << 10].into()) });
+    table.apply(&next_entry(table, writes.collect())).unwrap();
+}
+
+#[test]
+fn a_scrub_reads_all_from_the_disk_but_keeps_the_rest_of_a_run_cached() {
+    let (disk, calls) = ObservedDisk::recording();
+    let table = LsmTable::open(disk, folder()).unwrap();
+    write_mib(&table, 9);
+    table.flush().unwrap();
+    calls.lock().unwrap().clear();
+    table.scrub(&Arc::new(IoThrottle::unbounded())).unwrap();
+    let (mut dropped, mut read) = (0, 0);
+    // The manifest is read first.
+    for call in calls.lock().unwrap().iter().skip_while(|call| matches!(call, DiskCall::Read(_))) {
+        match call {
+            DiskCall::ForgetCached(range) => assert_eq!(range.start, std::mem::replace(&mut dropped, range.end)),
+            DiskCall::Read(range) => read = read.max(range.end),
+            other => panic!("{other:?}"),
+        }
+        assert!(read <= dropped && dropped < read + 2 * run::UNCACHED_STEP_BYTES, "{read} read, {dropped} dropped");
+    }
+    assert_eq!(read, table.disk_bytes());
+}
+
+#[test]
+fn a_flush_stops_resting_when_a_replacement_waits_for_it() {
+    let (disk, slot) = ObservedDisk::interrupting(&MemoryDisk::new(), DiskCall::Rest);
+    let table = Arc::new(LsmTable::open(disk, folder()).unwrap());
+    let (source, store) = (MemoryTable::new(), SnapshotStore::open(Arc::new(MemoryDisk::new()), Path::new("/snapshots")).unwrap());
+    write_mib(&source, 12);
+    store.create(&*source.view().unwrap()).unwrap();
+    let mut snapshot = store.reader().unwrap().unwrap();
+    table.replace(&mut snapshot).unwrap();
+    // Too little for write pressure, and enough for two rests.
+    write_mib(&*table, 2);
+    let (resting, rests) = std::sync::mpsc::channel();
+    let (same_table, same_slot) = (Arc::clone(&table), Arc::clone(&slot));
+    *slot.lock().unwrap() = Some(Box::new(move || {
+        resting.send(()).unwrap();
+        let began = std::time::Instant::now();
+        while same_table.urgent_waiters.load(Ordering::Relaxed) == 0 && began.elapsed().as_secs() < 60 {
+            std::thread::yield_now();
+        }
+        *same_slot.lock().unwrap() = Some(Box::new(|| panic!("it rests again")));
+    }));
+    std::thread::scope(|scope| {
+        scope.spawn(|| table.flush().unwrap());
+        rests.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+        table.replace(&mut snapshot).unwrap();
+    });
+    assert_eq!(table.applied(), source.applied());
 }

@@ -62,6 +62,11 @@ impl RunWriter {
         })
     }
 
+    /// See [`WriteBack::hurry`].
+    pub(super) fn hurry(&mut self) {
+        self.write_back.hurry();
+    }
+
     /// Whether `key` is above all keys so far.
     pub(super) fn accepts(&self, key: &[u8]) -> bool {
         self.hashes.is_empty() || key > &self.last_key[..]
