@@ -165,9 +165,14 @@ pub enum RestoreError {
     /// It was written by a release that knows more.
     #[error("the snapshot needs a newer release")]
     Level(#[from] LevelError),
-    /// Not every node can carry a restore out.
-    #[error("the cluster is at feature level {0}, and a restore needs {LEVEL}: upgrade every node and raise it first")]
-    ClusterLevel(FeatureLevel),
+    /// Not every node can carry out a restore, or understand the snapshot's records.
+    #[error("the cluster is at feature level {found}, and this restore needs {needed}: upgrade every node and raise it first")]
+    ClusterLevel {
+        /// The cluster's level.
+        found: FeatureLevel,
+        /// The snapshot's level, or the lowest that has restores.
+        needed: FeatureLevel,
+    },
     /// Another one is under way.
     #[error(
         "{0} is restoring a snapshot now (or re-encrypting every record): wait until it has ended, or cancel it (one that was cut off is given up after a minute)"
@@ -234,6 +239,7 @@ enum Origin {
 
 /// What a snapshot holds, besides what its own sums say.
 pub(crate) struct Examined {
+    level: FeatureLevel,
     seals: Seals,
     epoch: u64,
     /// The first record behind the barrier, if there is one.
@@ -283,8 +289,14 @@ impl Barrier {
     /// Ends the restore that is under way, on whichever node, and removes what is staged. False when there is none.
     pub async fn cancel_restore(&self) -> Result<bool, RestoreError> {
         let table = self.inner.raft.read().await.map_err(AccessError::from)?;
-        let Some((_, revision)) = read_header(&*table)? else { return Ok(false) };
-        self.unstage(Some(revision)).await?;
+        if read_header(&*table)?.is_none() {
+            return Ok(false);
+        }
+        // The header changes with every piece, so a cancellation that expected it would mostly be late. The adoption writes the seal epoch.
+        let key = records::epoch_key();
+        let revision = table.get(&key)?.map_or(Revision::ABSENT, |cell| cell.revision);
+        self.remove_header(Expectation { key, revision }).await?;
+        self.unstage(None).await?;
         Ok(true)
     }
 
@@ -308,10 +320,6 @@ impl Barrier {
         by: &str,
         cancel: &CancellationToken,
     ) -> Result<Restored, RestoreError> {
-        let level = self.inner.raft.feature_level();
-        if level < LEVEL {
-            return Err(RestoreError::ClusterLevel(level));
-        }
         let BackupArchive { about, meta, sums, sealed, state } = archive;
         let count = state.applied().keys;
         let (state, examined) = off_thread(move || {
@@ -320,6 +328,10 @@ impl Barrier {
         })
         .await;
         let examined = examined?;
+        let (level, needed) = (self.inner.raft.feature_level(), examined.level.max(LEVEL));
+        if level < needed {
+            return Err(RestoreError::ClusterLevel { found: level, needed });
+        }
         let origin = self.origin(&examined, &sums, &sealed, force).await?;
         let id = uuid::Builder::from_random_bytes(crypto::rng::generate_bytes(&*self.inner.rng)).into_uuid().to_string();
         let mut header = stored::Staging {
@@ -557,15 +569,19 @@ impl Barrier {
     /// Removes everything that is staged, the header first: so whoever stages finds out. `header` is its revision, if there is one.
     pub(crate) async fn unstage(&self, header: Option<Revision>) -> Result<(), RestoreError> {
         if let Some(revision) = header {
-            let key = Bytes::from_static(HEADER_KEY);
-            let batch = Batch { expectations: vec![Expectation { key: key.clone(), revision }], writes: vec![Write { key, value: None }] };
-            match self.inner.raft.propose(batch.encode()?).await {
-                Ok(_) => {}
-                Err(ProposeError::Conflict { .. }) => return Err(RestoreError::Busy("another node".into())),
-                Err(error) => return Err(commit_error(error).into()),
-            }
+            self.remove_header(Expectation { key: Bytes::from_static(HEADER_KEY), revision }).await?;
         }
         self.remove_below(STAGED_PREFIX, &Expectation { key: Bytes::from_static(HEADER_KEY), revision: Revision::ABSENT }).await
+    }
+
+    /// Removes the header if the expectation holds, which ends the restore that wrote it.
+    async fn remove_header(&self, expectation: Expectation) -> Result<(), RestoreError> {
+        let batch = Batch { expectations: vec![expectation], writes: vec![Write { key: Bytes::from_static(HEADER_KEY), value: None }] };
+        match self.inner.raft.propose(batch.encode()?).await {
+            Ok(_) => Ok(()),
+            Err(ProposeError::Conflict { .. }) => Err(RestoreError::Busy("another node".into())),
+            Err(error) => Err(commit_error(error).into()),
+        }
     }
 
     /// Removes every cell of an area, as long as the expectation holds.
@@ -830,7 +846,8 @@ impl View {
 
 /// Reads what a snapshot has in clear: that it is a cluster's.
 pub(crate) fn examine(state: &SnapshotReader) -> Result<Examined, RestoreError> {
-    LevelRecord::of_snapshot(state)?.check(FEATURE_LEVELS)?;
+    let level_record = LevelRecord::of_snapshot(state)?;
+    level_record.check(FEATURE_LEVELS)?;
     let (mut seals, mut keyring, mut epoch, mut first) = (None, false, None, None);
     for record in state.records()? {
         let Record { key, cell } = record?;
@@ -851,7 +868,7 @@ pub(crate) fn examine(state: &SnapshotReader) -> Result<Examined, RestoreError> 
     }
     match (seals, keyring, epoch) {
         // An epoch that is counted up from there does not overflow.
-        (Some(seals), true, Some(epoch)) if epoch < u64::MAX / 2 => Ok(Examined { seals, epoch, first }),
+        (Some(seals), true, Some(epoch)) if epoch < u64::MAX / 2 => Ok(Examined { level: level_record.level, seals, epoch, first }),
         _ => Err(RestoreError::NoCluster("seals, keyring or seal epoch are missing")),
     }
 }

@@ -141,8 +141,6 @@ impl Operation<ServiceContext> for CancelRestore {
         match barrier(scope)?.cancel_restore().await {
             Ok(false) if !here => Err(Error::NotFound("no restore is under way".into())),
             Ok(_) => Ok(Outcome::answer(Answer::Done)),
-            // The node that stages was faster. Its own token tells it.
-            Err(RestoreError::Busy(_)) if here => Ok(Outcome::answer(Answer::Done)),
             Err(RestoreError::Busy(_)) => Err(Error::Unavailable("the restore goes on at this moment: cancel it again".into())),
             Err(error) => Err(of_restore(error)),
         }
@@ -180,7 +178,7 @@ pub(super) fn of_restore(error: RestoreError) -> Error {
         | RestoreError::NothingKept
         | RestoreError::Name { .. }
         | RestoreError::Level(_)
-        | RestoreError::ClusterLevel(_)
+        | RestoreError::ClusterLevel { .. }
         | RestoreError::Cancelled
         | RestoreError::Staged => Error::Invalid(text()),
     }

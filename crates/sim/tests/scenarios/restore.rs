@@ -315,6 +315,54 @@ fn a_restore_that_is_cut_anywhere_is_done_or_undone() {
     assert!(both || states.len() < 8, "cuts were on one side of the last step only: {states:?}");
 }
 
+#[test]
+fn a_restore_is_cancelled_at_another_node_while_its_pieces_are_staged() {
+    simulated(async {
+        let mut cluster = open(&mut Dice::new(5)).await;
+        let leader = cluster.leader().expect("a healthy cluster has a leader");
+        let (staging, other) = (barrier(&cluster, leader), barrier(&cluster, (leader + 1) % 3));
+        // Enough pieces to outlast the cancellation.
+        for number in 0..16 {
+            let mut plan = Plan::new();
+            plan.put(name("padding", number), SecretBytes::from(vec![0; 1 << 20]));
+            staging.commit(&staging.view().await.expect("it is open"), &plan).await.expect("it serves");
+        }
+        let file = saved(&cluster).await;
+        write(&cluster, State::Later).await;
+        let (restored, cancelled) = tokio::join!(restore(&staging, &file, false), async {
+            while other.restore_progress().await.expect("it serves").is_none() {
+                sleep(Duration::from_millis(1)).await;
+            }
+            other.cancel_restore().await
+        });
+        assert!(matches!((&restored, &cancelled), (Err(RestoreError::Cancelled), Ok(true))), "{restored:?}, {cancelled:?}");
+        assert_eq!(state_everywhere(&cluster).await, State::Later);
+        check_end(&mut cluster).await;
+    });
+}
+
+#[test]
+fn a_cluster_of_a_lower_level_restores_its_own_snapshots_but_no_newer_ones() {
+    simulated(async {
+        let mut newer = open(&mut Dice::new(6)).await;
+        let newer_file = saved(&newer).await;
+        newer.stop().await.expect("all ends");
+        let levels = types::FeatureLevels { min: types::FeatureLevel::FIRST, max: types::FeatureLevel(5) };
+        let mut cluster =
+            Cluster::start_release(3, levels, Honesty::Honest, Dice::new(5), Trace::new(Shown::Nothing)).await.expect("it starts");
+        cluster.initialize().await.expect("it can be initialised");
+        cluster.heal().await.expect("it serves");
+        write(&cluster, State::Saved).await;
+        let file = saved(&cluster).await;
+        write(&cluster, State::Later).await;
+        let refused = restore(&barrier(&cluster, 0), &newer_file, true).await;
+        assert!(matches!(refused, Err(RestoreError::ClusterLevel { .. })), "{refused:?}");
+        restore(&barrier(&cluster, 0), &file, false).await.expect("it is staged with whole keys");
+        assert_eq!((state_everywhere(&cluster).await, life(&cluster, 0).raft.feature_level()), (State::Saved, levels.max));
+        check_end(&mut cluster).await;
+    });
+}
+
 /// Otherwise who comes next would wait until what was left is old.
 #[test]
 fn a_restore_that_was_cut_off_and_is_cancelled_makes_room_for_the_next() {
