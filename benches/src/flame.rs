@@ -5,6 +5,7 @@
 mod parts;
 mod picture;
 mod stacks;
+pub(crate) mod table_work;
 
 use std::path::Path;
 use std::process::Stdio;
@@ -97,7 +98,7 @@ pub(crate) async fn run(args: &Flame, folder: &Path, processes: &mut Processes) 
     let recording = folder.join("perf.data");
     let (measured, recorded) = tokio::join!(load::measure(work), async {
         sleep(warm_up).await;
-        record(&watched, looked_at, &recording).await
+        record(&["--freq", FREQUENCY, "--pid", &listed(&watched)], looked_at, &recording).await
     });
     recorded?;
     let measured = measured?;
@@ -105,10 +106,7 @@ pub(crate) async fn run(args: &Flame, folder: &Path, processes: &mut Processes) 
         bail!("{} requests failed, the first with: {failure}", measured.failures);
     }
     eprintln!("reading the stacks");
-    let stacks = stacks::folded(&script(&recording).await?);
-    if stacks.is_empty() {
-        bail!("perf has taken no sample");
-    }
+    let stacks = read_stacks(&recording, &watched).await?;
     if let Some(file) = &args.folded {
         let text: String = stacks.iter().map(|(stack, count)| format!("{} {count}\n", stack.join(";"))).collect();
         std::fs::write(file, text).with_context(|| format!("write {}", file.display()))?;
@@ -134,12 +132,20 @@ pub(crate) async fn run(args: &Flame, folder: &Path, processes: &mut Processes) 
     std::fs::write(&args.svg, picture::draw(&title, &root)).with_context(|| format!("write {}", args.svg.display()))
 }
 
-/// Samples the processes for so long.
-async fn record(processes: &[u32], duration: Duration, into: &Path) -> Result<()> {
-    let ids = processes.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+fn listed(processes: &[u32]) -> String {
+    processes.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
+}
+
+/// Samples the whole machine for so long, rarely enough not to change what is measured. Sampling only some processes would add to each of their thread switches.
+pub(crate) async fn record_machine(duration: Duration, into: &Path) -> Result<()> {
+    record(&["--freq", "19", "--all-cpus"], duration, into).await
+}
+
+/// Takes samples for so long. `options` tell `perf record` of what, and how often.
+async fn record(options: &[&str], duration: Duration, into: &Path) -> Result<()> {
     let mut perf = Command::new("perf");
-    perf.args(["record", "--quiet", "--event", "cpu-clock", "--freq", FREQUENCY, "--call-graph", STACK_BYTES, "--pid", &ids, "--output"]);
-    perf.arg(into).args(["--", "sleep", &duration.as_secs_f64().to_string()]);
+    perf.args(["record", "--quiet", "--event", "cpu-clock", "--call-graph", STACK_BYTES, "--output"]);
+    perf.arg(into).args(options).args(["--", "sleep", &duration.as_secs_f64().to_string()]);
     let output = perf.kill_on_drop(true).output().await.context("perf does not start (Debian: apt-get install linux-perf)")?;
     if !output.status.success() {
         bail!("perf record: {} {}", output.status, String::from_utf8_lossy(&output.stderr));
@@ -147,12 +153,15 @@ async fn record(processes: &[u32], duration: Duration, into: &Path) -> Result<()
     Ok(())
 }
 
-async fn script(recording: &Path) -> Result<String> {
+/// The samples of these processes in a recording.
+pub(crate) async fn read_stacks(recording: &Path, processes: &[u32]) -> Result<stacks::Stacks> {
     let mut perf = Command::new("perf");
-    perf.args(["script", "--no-inline", "--fields", "comm,ip,sym", "--input"]).arg(recording);
+    perf.args(["script", "--no-inline", "--fields", "comm,ip,sym", "--pid", &listed(processes), "--input"]).arg(recording);
     let output = perf.stderr(Stdio::null()).kill_on_drop(true).output().await.context("run perf script")?;
     if !output.status.success() {
         bail!("perf script: {}", output.status);
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    let stacks = stacks::folded(&String::from_utf8_lossy(&output.stdout));
+    ensure!(!stacks.is_empty(), "perf has taken no sample");
+    Ok(stacks)
 }

@@ -240,6 +240,13 @@ pub(crate) fn resident_bytes(processes: &[u32]) -> u64 {
     processes.iter().filter_map(kilobytes).sum::<u64>() * 1024
 }
 
+/// Bytes that `processes` have read from disks so far, and not from the page cache (proc_pid_io(5)).
+pub(crate) fn disk_read_bytes(processes: &[u32]) -> u64 {
+    let bytes =
+        |id: &u32| proc_text(&format!("/proc/{id}/io"))?.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse::<u64>().ok());
+    processes.iter().filter_map(bytes).sum()
+}
+
 /// Processor time that this thread has used so far.
 pub(crate) fn own_thread_time() -> Duration {
     let nanoseconds = proc_text("/proc/thread-self/schedstat").and_then(|text| text.split(' ').next()?.parse().ok());

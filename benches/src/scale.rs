@@ -21,7 +21,7 @@ use crate::process::Processes;
 use crate::report::milliseconds;
 use crate::servers::{self, Cluster, Maker, Site, Via};
 use crate::wire::Access;
-use crate::{conclave, machine};
+use crate::{conclave, flame, machine};
 
 const CLIENTS: [usize; 6] = [1, 4, 16, 64, 256, 1024];
 const VALUE_BYTES: [usize; 6] = [64, 256, 1024, 4096, 16_384, 65_536];
@@ -61,6 +61,9 @@ pub(crate) struct Scale {
     /// are written to a snapshot every six minutes, so a shorter run may miss that cost
     #[arg(long, value_name = "ROUNDS", conflicts_with_all = ["rotations", "only_leases"], value_parser = clap::value_parser!(u16).range(1..=1000))]
     growth: Option<u16>,
+    /// With --growth: also show what the time of a write is spent on. Needs perf, and the right to sample the whole machine
+    #[arg(long, requires = "growth")]
+    profile: bool,
     /// How long each cell is measured
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0, value_parser = crate::args::seconds)]
     seconds: f64,
@@ -161,6 +164,10 @@ async fn by_secrets(args: &Scale, cluster: &Cluster) -> Result<()> {
 /// What a write costs in a cluster with few secrets and in one with many. They take turns, so that a machine whose speed changes favours neither. A
 /// cluster is also charged for the merges and snapshots that it does during the other's turn, and right after the last one.
 async fn growth(args: &Scale, rounds: u16, program: &Path, site: &Site<'_>, processes: &mut Processes) -> Result<()> {
+    let recording = site.folder.join("perf.data");
+    let record = async |duration| if args.profile { flame::record_machine(duration, &recording).await } else { Ok(()) };
+    // Fails now if perf does not work, and not after all secrets are written.
+    record(Duration::ZERO).await?;
     let mut clusters = Vec::new();
     for (name, count) in [("few", 1000), ("many", args.secrets)] {
         let folder = site.folder.join(name);
@@ -177,7 +184,26 @@ async fn growth(args: &Scale, rounds: u16, program: &Path, site: &Site<'_>, proc
         clusters.push((cluster, secrets));
     }
     tokio::time::sleep(SETTLE).await;
-    let before: Vec<_> = clusters.iter().map(|(cluster, _)| machine::processor_time(&cluster.processes())).collect();
+    let duration = Duration::from_secs_f64(args.seconds * 2.0) * rounds.into() + GROWTH_AFTERMATH;
+    let (costs, ()) = tokio::try_join!(write_in_turns(args, rounds, &clusters), record(duration))?;
+    if args.profile {
+        let mut columns = Vec::new();
+        for ((cluster, _), cost) in clusters.iter().zip(costs) {
+            let stacks = flame::read_stacks(&recording, &cluster.processes()).await?;
+            columns.push(flame::table_work::shares(&stacks).map(|(kind, share)| (kind, share * cost * 1e6)));
+        }
+        crate::print(&format!("\n| us of all nodes for each write | 1000 secrets | {} secrets |\n|---|---|---|\n", args.secrets))?;
+        for ((kind, few), (_, many)) in columns[0].into_iter().zip(columns[1]) {
+            crate::print(&format!("| {kind} | {few:.0} | {many:.0} |\n"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes to the clusters in turns, and prints a row for each. Returns their processor time for one write, in seconds.
+async fn write_in_turns(args: &Scale, rounds: u16, clusters: &[(Cluster, Secrets)]) -> Result<Vec<f64>> {
+    let used = |cluster: &Cluster| (machine::processor_time(&cluster.processes()), machine::disk_read_bytes(&cluster.processes()));
+    let before: Vec<_> = clusters.iter().map(|(cluster, _)| used(cluster)).collect();
     let mut turns: Vec<Vec<Measured>> = clusters.iter().map(|_| Vec::new()).collect();
     for round in 0..rounds {
         for ((cluster, secrets), turns) in clusters.iter().zip(&mut turns) {
@@ -187,16 +213,26 @@ async fn growth(args: &Scale, rounds: u16, program: &Path, site: &Site<'_>, proc
         }
     }
     tokio::time::sleep(GROWTH_AFTERMATH).await;
-    let mut text = "\n| secrets | writes/s | p99 ms | us each | relative | memory of a node, MiB |\n|---|---|---|---|---|---|\n".to_owned();
-    let mut first = None;
-    for (((cluster, secrets), turns), before) in clusters.iter().zip(turns).zip(before) {
+    crate::print(
+        "\n| secrets | writes/s | p99 ms | us each | relative | memory of a node, MiB | read from its disk, MiB |\n|---|---|---|---|---|---|---|\n",
+    )?;
+    let mut costs = Vec::new();
+    for (((cluster, secrets), turns), (time_before, read_before)) in clusters.iter().zip(turns).zip(before) {
         let sum = turns.into_iter().reduce(Measured::plus).context("there is at least one round")?;
-        let each = machine::processor_time(&cluster.processes()).since(before).seconds() / sum.latencies.len().max(1) as f64;
-        let (relative, p99) = (each / *first.get_or_insert(each), milliseconds(Percentiles::of(&sum.latencies).p99));
-        let memory = (machine::resident_bytes(&cluster.processes()) / cluster.nodes.len() as u64) >> 20;
-        text.push_str(&format!("| {} | {:.0} | {p99} | {:.0} | {relative:.2} | {memory} |\n", secrets.count, sum.rate(), each * 1e6));
+        let (time, read) = used(cluster);
+        let each = time.since(time_before).seconds() / sum.latencies.len().max(1) as f64;
+        costs.push(each);
+        let (relative, p99) = (each / costs[0], milliseconds(Percentiles::of(&sum.latencies).p99));
+        let [memory, read] = [machine::resident_bytes(&cluster.processes()), read.saturating_sub(read_before)]
+            .map(|bytes| (bytes / cluster.nodes.len() as u64) >> 20);
+        crate::print(&format!(
+            "| {} | {:.0} | {p99} | {:.0} | {relative:.2} | {memory} | {read} |\n",
+            secrets.count,
+            sum.rate(),
+            each * 1e6
+        ))?;
     }
-    crate::print(&text)
+    Ok(costs)
 }
 
 /// How long a cluster takes from its start to the first read, with no leases and with many: they are kept in the order of their ends, so that

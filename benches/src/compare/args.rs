@@ -55,7 +55,7 @@ pub(crate) struct Compare {
     /// What is done to the clusters besides [default: all; none when cells are asked for by name]
     #[arg(long, value_enum, value_delimiter = ',')]
     scenario: Vec<Scenario>,
-    /// How often the leader is killed [default: 3, or 1 with --quick]
+    /// How often the leader is killed, and the snapshot restored [default: 3, or 1 with --quick]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=100))]
     trials: Option<u8>,
     /// OpenBao's program [default: `bao` on PATH]

@@ -56,7 +56,7 @@ pub(super) async fn run(
         eprintln!("{name}: {scenario:?}");
         let done: Result<()> = match scenario {
             Scenario::Snapshot => match saved.take() {
-                Some(Ok(saved)) => snapshot::restore(cluster, saved, processes).await.map(|done| outcomes.snapshot = Some(done)),
+                Some(Ok(saved)) => snapshot::restore(cluster, saved, trials, processes).await.map(|done| outcomes.snapshot = Some(done)),
                 Some(Err(error)) => Err(error),
                 None => Ok(()),
             },
@@ -103,6 +103,10 @@ pub(super) fn rows(servers: &[Server], outcomes: &[Outcomes]) -> Vec<Row> {
         Row {
             what: "snapshot: restore until the cluster serves",
             cells: outcomes.iter().map(|of| of.snapshot.as_ref().map(|it| time(it.restore_seconds))).collect(),
+        },
+        Row {
+            what: "snapshot: the slowest of these restores",
+            cells: outcomes.iter().map(|of| of.snapshot.as_ref().map(|it| time(it.slowest_restore_seconds))).collect(),
         },
         Row {
             what: "restart of all nodes until the first read",

@@ -26,6 +26,8 @@ use crate::wire::{Stream, ask, call, done, download, request};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PATIENCE: Duration = Duration::from_secs(120);
+/// Before each restore, so that it does not pay for the background work of the previous one.
+const TRIAL_PAUSE: Duration = Duration::from_secs(3);
 const MARKER: &str = "/v1/secret/data/marker";
 const SNAPSHOT: &str = "/v1/sys/storage/raft/snapshot";
 /// The options of an etcd node that `etcdctl snapshot restore` takes too.
@@ -37,8 +39,9 @@ const ETCD_RESTORE_OPTIONS: [&str; 5] =
 pub(crate) struct Snapshot {
     pub(crate) bytes: u64,
     pub(crate) save_seconds: f64,
-    /// Until the cluster serves the restored state.
+    /// Until the cluster serves the restored state: the median of all trials.
     pub(crate) restore_seconds: f64,
+    pub(crate) slowest_restore_seconds: f64,
     /// etcd only: the time to restore the folder of a single stopped node.
     pub(crate) one_folder_seconds: Option<f64>,
 }
@@ -70,19 +73,23 @@ pub(super) async fn save(cluster: &Cluster, folder: &Path) -> Result<Saved> {
     on_a_thread("save", save).await.context("save a snapshot")
 }
 
-/// Restores a snapshot, and removes its file.
-pub(super) async fn restore(cluster: &mut Cluster, saved: Saved, processes: &mut Processes) -> Result<Snapshot> {
+/// Restores a snapshot `trials` times (at least once), and removes its file.
+pub(super) async fn restore(cluster: &mut Cluster, saved: Saved, trials: usize, processes: &mut Processes) -> Result<Snapshot> {
     let Saved { file, seconds: save_seconds } = saved;
     let bytes = std::fs::metadata(&file).with_context(|| format!("look at {}", file.display()))?.len();
-    let (restore_seconds, one_folder_seconds) = match cluster.maker {
-        Maker::Etcd => {
-            let one_folder_seconds = restore_one_folder(&file).await?;
-            (restore_all_folders(cluster, &file, processes).await?, Some(one_folder_seconds))
-        }
-        Maker::Conclave | Maker::Baseline | Maker::Openbao => (restore_by_api(cluster, &file, processes).await?, None),
-    };
+    let one_folder_seconds = if cluster.maker == Maker::Etcd { Some(restore_one_folder(&file).await?) } else { None };
+    let mut seconds = Vec::new();
+    for _ in 0..trials {
+        sleep(TRIAL_PAUSE).await;
+        seconds.push(match cluster.maker {
+            Maker::Etcd => restore_all_folders(cluster, &file, processes).await?,
+            Maker::Conclave | Maker::Baseline | Maker::Openbao => restore_by_api(cluster, &file, processes).await?,
+        });
+    }
+    seconds.sort_by(f64::total_cmp);
+    let (restore_seconds, slowest_restore_seconds) = (seconds[trials / 2], seconds[trials - 1]);
     std::fs::remove_file(&file).with_context(|| format!("remove {}", file.display()))?;
-    Ok(Snapshot { bytes, save_seconds, restore_seconds, one_folder_seconds })
+    Ok(Snapshot { bytes, save_seconds, restore_seconds, slowest_restore_seconds, one_folder_seconds })
 }
 
 /// Returns the seconds until the leader serves the restored state.

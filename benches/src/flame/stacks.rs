@@ -36,7 +36,7 @@ const TOLD: usize = 12;
 const SYSTEM_CALL: &str = "entry_SYSCALL_64_after_hwframe";
 
 /// Samples of each stack, outermost function first.
-pub(super) type Stacks = BTreeMap<Vec<String>, u64>;
+pub(crate) type Stacks = BTreeMap<Vec<String>, u64>;
 
 /// One function as called by another.
 #[derive(Default)]
