@@ -169,7 +169,7 @@ async fn measure(
             if args.histogram && round == args.rounds {
                 let resident_bytes = machine::resident_bytes(&cluster.processes()) / NODES as u64;
                 histograms += &report::histogram(cluster.maker, &sum.latencies, &longest_pauses[at], resident_bytes);
-                histograms += &report::longest_pauses(&sum.slow, &longest_pauses[at].stalls);
+                histograms += &report::longest_pauses(&sum.slow, &longest_pauses[at]);
             }
             sums[at] = Some(sum);
         }

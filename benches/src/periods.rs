@@ -22,6 +22,11 @@ impl Periods {
         Periods([self.0, later.0].concat())
     }
 
+    /// The sum of all lengths.
+    pub(crate) fn total(&self) -> Duration {
+        self.0.iter().map(|period| period.end - period.start).sum()
+    }
+
     /// The length of each period, and how much of it `others` cover.
     pub(crate) fn overlaps(&self, others: &Periods) -> impl Iterator<Item = (Duration, Duration)> {
         self.0.iter().map(|period| {

@@ -199,15 +199,20 @@ pub(super) fn histogram(maker: Maker, latencies: &Histogram<u64>, pauses: &Pause
     text
 }
 
-/// The longest periods with `slow` answers, and how much of each falls into `stalls` of the machine.
-pub(super) fn longest_pauses(slow: &Periods, stalls: &Periods) -> String {
+/// The longest periods with `slow` answers, and what the machine did during each.
+pub(super) fn longest_pauses(slow: &Periods, machine: &Pauses) -> String {
     const SHOWN_MAX: usize = 20;
-    let mut pauses: Vec<_> = slow.overlaps(stalls).collect();
+    let mut pauses: Vec<_> = slow.overlaps(&machine.stalls).zip(slow.overlaps(&machine.page_reports)).collect();
     pauses.sort_unstable();
     let mut text = format!("           pauses over {SLOW_ANSWER:?}: {}\n", pauses.len());
-    for (length, stalled) in pauses.iter().rev().take(SHOWN_MAX) {
-        writeln!(text, "           {:>5} ms, with disk or processor stalled for {} ms", length.as_millis(), stalled.as_millis())
+    for ((length, stalled), (_, reported)) in pauses.iter().rev().take(SHOWN_MAX) {
+        let report = if reported.is_zero() { "" } else { ", during a free page report" };
+        writeln!(text, "           {:>5} ms, with disk or processor stalled for {} ms{report}", length.as_millis(), stalled.as_millis())
             .expect(WRITES);
+    }
+    let reported = machine.page_reports.total();
+    if !reported.is_zero() {
+        writeln!(text, "           probes with a free page report: {} ms in all", reported.as_millis()).expect(WRITES);
     }
     text
 }
@@ -254,14 +259,19 @@ mod tests {
     fn slow_answers_at_the_same_time_are_one_pause() {
         let start = std::time::Instant::now();
         let at = |milliseconds| start + Duration::from_millis(milliseconds);
-        let (mut slow, mut stalls) = (Periods::default(), Periods::default());
+        let (mut slow, mut machine) = (Periods::default(), Pauses::default());
         for (from, to) in [(10, 90), (0, 100), (200, 250), (300, 360)] {
             slow.add_if_over(SLOW_ANSWER, at(from)..at(to));
         }
-        stalls.add_if_over(Duration::ZERO, at(30)..at(220));
-        let text = longest_pauses(&slow, &stalls);
-        let wanted =
-            ["pauses over 50ms: 2", "100 ms, with disk or processor stalled for 70 ms", "60 ms, with disk or processor stalled for 0 ms"];
+        machine.page_reports.add_if_over(Duration::ZERO, at(20)..at(230));
+        machine.stalls.add_if_over(Duration::ZERO, at(30)..at(220));
+        let text = longest_pauses(&slow, &machine);
+        let wanted = [
+            "pauses over 50ms: 2",
+            "100 ms, with disk or processor stalled for 70 ms, during a free page report",
+            "60 ms, with disk or processor stalled for 0 ms",
+            "probes with a free page report: 210 ms in all",
+        ];
         assert_eq!(text.lines().map(str::trim).collect::<Vec<_>>(), wanted);
     }
 

@@ -1,6 +1,6 @@
 //! [`Pauses`]: how long the machine itself holds everything up, whatever the servers do.
 //!
-//! Always: without `/proc/stat`, or outside a virtual machine, no stolen time is found.
+//! Always: without `/proc/stat`, or outside a virtual machine, no stolen time is found; without a virtio balloon, no free page report.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -26,6 +26,8 @@ pub(crate) struct Pauses {
     pub(crate) steal: Duration,
     /// When either lasted longer than one [`TICK`]. The probe misses up to one [`INTERVAL`] at the start of each.
     pub(crate) stalls: Periods,
+    /// The probes during which this virtual machine returned free memory to its host (Linux's free page reporting).
+    pub(crate) page_reports: Periods,
 }
 
 impl Pauses {
@@ -34,6 +36,8 @@ impl Pauses {
         let mut file = tempfile::tempfile_in(folder).with_context(|| format!("create a file in {}", folder.display()))?;
         let read_steal = || steal_ticks(&std::fs::read_to_string("/proc/stat").unwrap_or_default());
         let (end, mut longest, mut before) = (Instant::now() + duration, Pauses::default(), read_steal());
+        let read_reports = || page_report_count(&std::fs::read_to_string("/proc/interrupts").unwrap_or_default());
+        let mut reports_before = read_reports();
         while Instant::now() < end {
             let began = Instant::now();
             file.write_all(b"probe").and_then(|()| file.sync_data()).context("append to the probe")?;
@@ -44,14 +48,23 @@ impl Pauses {
             longest.stalls.add_if_over(TICK, began..began + sync);
             longest.stalls.add_if_over(TICK, now.checked_sub(steal).unwrap_or(began)..now);
             (longest.sync, longest.steal) = (longest.sync.max(sync), longest.steal.max(steal));
-            before = after;
+            let reports_after = read_reports();
+            if reports_after > reports_before {
+                longest.page_reports.add_if_over(Duration::ZERO, began..now);
+            }
+            (before, reports_before) = (after, reports_after);
         }
         Ok(longest)
     }
 
     /// This probe and a later one, as one.
     pub(crate) fn plus(self, other: Pauses) -> Pauses {
-        Pauses { sync: self.sync.max(other.sync), steal: self.steal.max(other.steal), stalls: self.stalls.followed_by(other.stalls) }
+        Pauses {
+            sync: self.sync.max(other.sync),
+            steal: self.steal.max(other.steal),
+            stalls: self.stalls.followed_by(other.stalls),
+            page_reports: self.page_reports.followed_by(other.page_reports),
+        }
     }
 }
 
@@ -62,6 +75,12 @@ fn steal_ticks(stat: &str) -> Vec<u64> {
     processors.filter_map(|line| line.split_whitespace().nth(STEAL_COLUMN)?.parse().ok()).collect()
 }
 
+/// The free page reports that the host has completed, by the text of `/proc/interrupts` (virtio 1.2, section 5.5).
+fn page_report_count(interrupts: &str) -> u64 {
+    let lines = interrupts.lines().filter(|line| line.ends_with("-reporting_vq"));
+    lines.flat_map(|line| line.split_whitespace().skip(1).map_while(|word| word.parse::<u64>().ok())).sum()
+}
+
 fn largest_increase(before: &[u64], after: &[u64]) -> Duration {
     let ticks = before.iter().zip(after).map(|(before, after)| after.saturating_sub(*before)).max().unwrap_or_default();
     TICK * u32::try_from(ticks).unwrap_or(u32::MAX)
@@ -70,6 +89,12 @@ fn largest_increase(before: &[u64], after: &[u64]) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn page_reports_are_counted_on_all_processors() {
+        let interrupts = "  CPU0 CPU1\n 31: 0 68 PCI-MSIX 3-edge virtio0-stats\n 32: 28 2 ITS-MSI 16388 Edge virtio0-reporting_vq\n";
+        assert_eq!((page_report_count(interrupts), page_report_count("")), (30, 0));
+    }
 
     #[test]
     fn stolen_time_is_that_of_one_processor_and_not_the_sum() {
