@@ -279,7 +279,7 @@ async fn a_node_that_dies_while_it_restores_leaves_everything_as_it_was() {
     assert_eq!(get(&cluster.client_at(other), "later").await, Some("is kept".into()));
     // What is left keeps the next one waiting until it is old, or until it is cancelled.
     let busy = run(&cluster, other, "operator snapshot restore", &snapshot).expect_code(2);
-    assert!(busy.stderr.contains("restoring a snapshot now"), "{busy:?}");
+    assert!(busy.stderr.contains("restoring a snapshot now") && busy.stderr.contains("snapshot cancel"), "{busy:?}");
     Command::new("operator snapshot cancel").to(&cluster.nodes[other].api_address(), &cluster.keys().root_token).run().expect_code(0);
     assert_eq!(run_progress(&cluster, other)["restore"], Value::Null);
     assert_eq!(get(&cluster.client_at(other), "later").await, Some("is kept".into()));

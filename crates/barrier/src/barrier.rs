@@ -489,7 +489,8 @@ impl Barrier {
         self.inner.members.level_status().await
     }
 
-    /// Raises the cluster to `to`, or to the highest level that every member knows; answers where it is then. To be there already is no error.
+    /// Raises the cluster to `to`, or to the highest level that every member knows; returns the new level. A raise that changes nothing is an error only if older
+    /// members block it.
     ///
     /// It takes an open node. From then on an older release starts on no member's data folder, and joins no more. When the call is dropped half-way, the level
     /// may be raised all the same.

@@ -64,7 +64,7 @@ pub enum RaiseError {
     #[error("these members do not answer: {} (start them, or remove them from the cluster)", names(.0))]
     Silent(Vec<NodeId>),
     /// Some run a release that does not know it.
-    #[error("feature level {to} is not known to {} (upgrade them first, or raise to less)", told(.members))]
+    #[error("feature level {to} is not known to {} (upgrade them first)", told(.members))]
     Unknown {
         /// What was asked for.
         to: FeatureLevel,
@@ -108,6 +108,17 @@ pub(crate) fn told_levels(min: u32, max: u32) -> FeatureLevels {
 }
 
 impl LevelStatus {
+    /// The level to raise to if the caller names none. If older members block every raise, it is the next one, so that the error names them.
+    fn default_target(&self) -> FeatureLevel {
+        let level = self.record.level;
+        let is_upgraded = |member: &MemberLevels| member.levels.is_some_and(|levels| levels.max > level);
+        match self.common {
+            Some(common) if common > level => common,
+            _ if self.members.iter().any(is_upgraded) => FeatureLevel(level.0 + 1),
+            _ => level,
+        }
+    }
+
     /// Whether `to` can be had.
     fn check(&self, to: FeatureLevel) -> Result<(), RaiseError> {
         if to < self.record.level {
@@ -132,7 +143,8 @@ impl Members {
         LevelStatus { record, common: common(&members), members }
     }
 
-    /// Raises the cluster to `to`, or to the highest level that every member knows; answers where it is then. To be there already is no error.
+    /// Raises the cluster to `to`, or to the highest level that every member knows; returns the new level. A raise that changes nothing is an error only if older
+    /// members block it.
     ///
     /// It takes an open node. From then on an older release starts on no member's data folder, and joins no more. When the call is dropped half-way, the level
     /// may be raised all the same.
@@ -144,7 +156,7 @@ impl Members {
         let known = table.get(storage::feature_level::FEATURE_LEVEL_KEY).map_err(CommitError::Table)?;
         let known = known.map_or(Revision::ABSENT, |cell| cell.revision);
         let status = self.level_status().await;
-        let to = to.or(status.common).unwrap_or(status.record.level);
+        let to = to.unwrap_or_else(|| status.default_target());
         status.check(to)?;
         if to == status.record.level {
             return Ok(to);
@@ -262,7 +274,7 @@ mod tests {
         let all = || vec![member(1, Some((1, 3))), member(2, Some((1, 2))), member(3, Some((1, 3)))];
         assert!(status(1, all()).check(FeatureLevel(2)).is_ok());
         let error = status(1, all()).check(FeatureLevel(3)).unwrap_err().to_string();
-        assert_eq!(error, "feature level 3 is not known to 2 (Conclave 0.2.0, up to 2) (upgrade them first, or raise to less)");
+        assert_eq!(error, "feature level 3 is not known to 2 (Conclave 0.2.0, up to 2) (upgrade them first)");
         let error = status(2, all()).check(FeatureLevel(1)).unwrap_err().to_string();
         assert_eq!(error, "the cluster is at feature level 2 already, and cannot go back to 1");
         let mut silent = all();

@@ -36,6 +36,9 @@ pub enum RecordError {
     /// The table cannot be read.
     #[error("read the table")]
     Table(#[from] ReadError),
+    /// The node is stopping, or its table has failed before.
+    #[error("the table is not available")]
+    Unavailable(#[source] raft::ReadError),
     /// A record is not what an open cluster wrote.
     #[error("the {0} record is malformed")]
     Malformed(&'static str),
@@ -82,13 +85,7 @@ pub(crate) fn read(table: &dyn TableView) -> Result<Option<Records>, RecordError
 
 /// The records as this node has them.
 pub(crate) fn read_here(raft: &Raft) -> Result<Option<Records>, RecordError> {
-    match raft.local() {
-        Ok(table) => read(&*table),
-        Err(error) => {
-            tracing::error!(%error, "read the seal record");
-            Err(RecordError::Malformed("seal"))
-        }
-    }
+    read(&*raft.local().map_err(RecordError::Unavailable)?)
 }
 
 /// What the last restore did; `None`: there was none.

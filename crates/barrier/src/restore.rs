@@ -175,7 +175,7 @@ pub enum RestoreError {
     },
     /// Another one is under way.
     #[error(
-        "{0} is restoring a snapshot now (or re-encrypting every record): wait until it has ended, or cancel it (one that was cut off is given up after a minute)"
+        "{0} is restoring a snapshot now (or re-encrypting every record): wait until it has ended, or run `conclave operator snapshot cancel` (one that was cut off is given up after a minute)"
     )]
     Busy(String),
     /// Somebody cancelled it, or another one took its place.
@@ -302,7 +302,7 @@ impl Barrier {
 
     /// Ids that this cluster had before a snapshot of another one was restored.
     pub fn replaced_clusters(&self) -> Result<Vec<ClusterId>, RecordError> {
-        let table = self.inner.raft.local().map_err(|_| RecordError::Malformed("restored cluster"))?;
+        let table = self.inner.raft.local().map_err(RecordError::Unavailable)?;
         let record = records::read_restored(&*table)?.map(|(record, _)| record).unwrap_or_default();
         Ok(record.replaced_cluster_ids.iter().filter_map(|id| Uuid::from_slice(id).ok().map(ClusterId)).collect())
     }

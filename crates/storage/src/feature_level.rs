@@ -58,7 +58,6 @@ pub enum LevelError {
     #[error("the cluster was raised by Conclave {software} to {unknown}: start Conclave {software} or newer here")]
     Newer {
         /// What was found.
-        #[source]
         unknown: UnknownLevel,
         /// Which release raised it.
         software: String,
@@ -69,7 +68,6 @@ pub enum LevelError {
     )]
     Older {
         /// What was found.
-        #[source]
         unknown: UnknownLevel,
     },
     /// The record is not as it was written.
@@ -224,6 +222,7 @@ mod tests {
             "the cluster was raised by Conclave 0.2.0 to feature level 2, of which this release knows nothing (it reads 1 to 1): start Conclave \
              0.2.0 or newer here"
         );
+        assert!(std::error::Error::source(&error).is_none(), "a chain of errors would repeat the text");
         let levels = FeatureLevels { min: FeatureLevel(3), max: FeatureLevel(4) };
         assert!(record().check(levels).unwrap_err().to_string().contains("operator upgrade raise"));
         assert!(record().check(FEATURE_LEVELS).is_ok());

@@ -52,6 +52,17 @@ async fn upgrade(cluster: &mut Cluster, at: usize, release: FeatureLevels, raise
 }
 
 #[test]
+fn a_raise_without_a_level_names_the_members_that_block_it() {
+    simulated(async {
+        let mut cluster = old_cluster(171).await;
+        upgrade(&mut cluster, 0, NEW, None).await;
+        let raised = cluster.nodes[0].life().expect("it runs").barrier.raise_level(None).await;
+        assert!(matches!(&raised, Err(RaiseError::Unknown { members, .. }) if members.len() == 2), "{raised:?}");
+        cluster.stop().await.expect("all ends");
+    });
+}
+
+#[test]
 fn a_cluster_is_upgraded_node_by_node_and_then_nobody_can_go_back() {
     simulated(async {
         let mut cluster = old_cluster(171).await;
