@@ -115,6 +115,9 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
         report.rows.push(row);
     }
     crate::print(&floor::told(&report))?;
+    if let Some(seconds) = args.idle {
+        print_memory_after_idling(&clusters, seconds).await?;
+    }
     if audit {
         for cluster in clusters.iter().filter(|cluster| cluster.maker != Maker::Etcd) {
             cluster.set_audit(false).await.with_context(|| format!("turn the audit device of {} off", cluster.maker.name()))?;
@@ -136,6 +139,16 @@ pub(crate) async fn run(args: &Compare, folder: &Path, processes: &mut Processes
         std::fs::write(file, picture::draw(&report)?).with_context(|| format!("write {}", file.display()))?;
     }
     eprintln!("all took {:.0} s", begin.elapsed().as_secs_f64());
+    Ok(())
+}
+
+async fn print_memory_after_idling(clusters: &[Cluster], seconds: f64) -> Result<()> {
+    tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
+    for cluster in clusters {
+        let (name, nodes) = (cluster.maker.name(), cluster.processes());
+        let [peak, now] = [machine::peak_resident_bytes(&nodes), machine::resident_bytes(&nodes)].map(|bytes| (bytes / NODES as u64) >> 20);
+        crate::print(&format!("memory     {name}: a node had {peak} MiB at its peak, and has {now} MiB after {seconds} idle seconds\n"))?;
+    }
     Ok(())
 }
 

@@ -232,9 +232,19 @@ fn ticks(stat: &str) -> Option<u64> {
 
 /// Resident memory of `processes`, in bytes.
 pub(crate) fn resident_bytes(processes: &[u32]) -> u64 {
+    status_bytes(processes, "VmRSS:")
+}
+
+/// The sum of the most resident memory that each of `processes` has had, in bytes.
+pub(crate) fn peak_resident_bytes(processes: &[u32]) -> u64 {
+    status_bytes(processes, "VmHWM:")
+}
+
+/// The sum of one field of proc_pid_status(5).
+fn status_bytes(processes: &[u32], field: &str) -> u64 {
     let kilobytes = |id: &u32| {
         let status = proc_text(&format!("/proc/{id}/status"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+        let line = status.lines().find_map(|line| line.strip_prefix(field))?;
         line.trim().strip_suffix(" kB")?.parse::<u64>().ok()
     };
     processes.iter().filter_map(kilobytes).sum::<u64>() * 1024

@@ -73,6 +73,9 @@ pub(crate) struct Compare {
     /// Below each row, show how many answers took how long, the longest pauses of the disk and of a processor meanwhile, and the memory of a node afterwards
     #[arg(long)]
     pub(crate) histogram: bool,
+    /// After the last cell, leave the servers idle for so long, and show how much of their peak memory they have returned
+    #[arg(long, value_name = "SECONDS", value_parser = crate::args::seconds)]
+    pub(crate) idle: Option<f64>,
     /// Write all figures here too
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
