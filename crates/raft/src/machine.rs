@@ -378,15 +378,26 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let table = Arc::clone(&self.table);
         let (snapshots, damage) = (Arc::clone(&self.snapshots), self.damage.clone());
         let build = move || -> Result<(), io::Error> {
-            // The log is purged up to the snapshot: from then on the table must not need what was purged.
+            // The log is purged up to the snapshot: a table that is behind it after a crash must be rebuilt from the snapshot.
             table.flush().map_err(io::Error::other)?;
             let view = table.view().map_err(io::Error::other)?;
-            let info = snapshots.store().create(&*view).map_err(|error| {
-                if let CreateError::Table(error) = &error {
-                    damage.note(error);
+            let info = match snapshots.store().create(&*view) {
+                Ok(info) => info,
+                // An error would end Raft. It gets the older snapshot instead, which it ignores.
+                Err(error) if error.is_disk_full() && snapshots.store().current().is_some() => {
+                    tracing::error!(
+                        error = &error as &dyn std::error::Error,
+                        "a snapshot was given up: the log grows until there is space"
+                    );
+                    return Ok(());
                 }
-                io::Error::other(error)
-            })?;
+                Err(error) => {
+                    if let CreateError::Table(error) = &error {
+                        damage.note(error);
+                    }
+                    return Err(io::Error::other(error));
+                }
+            };
             if let Some(position) = info.applied.position {
                 table.note_snapshot(position);
             }
@@ -394,5 +405,34 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         };
         blocking(build).await?;
         self.snapshots.current()?.ok_or_else(|| io::Error::other("the snapshot just made is gone"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use storage::disk::GUARDED_BYTES;
+    use storage::{MemoryDisk, MemoryTable, SnapshotStore, Write};
+    use types::Term;
+
+    use super::*;
+    use crate::replica::snapshots::Snapshots;
+
+    #[tokio::test]
+    async fn a_snapshot_that_would_fill_the_disk_is_given_up_and_raft_goes_on() {
+        let disk = MemoryDisk::new();
+        let store = SnapshotStore::open(Arc::new(disk.clone()), Path::new("/snapshots")).unwrap();
+        let mut builder =
+            Builder { table: Arc::new(MemoryTable::new()), snapshots: Arc::new(Snapshots::new(store)), damage: Damage::default() };
+        // The first has no older one to fall back on, so it may use the guarded space.
+        for (index, capacity, kept) in [(1, Some(GUARDED_BYTES), 1), (2, Some(GUARDED_BYTES), 1), (3, Some(0), 1), (4, None, 4)] {
+            let writes = vec![Write { key: Bytes::from_static(b"k"), value: Some(vec![0; 2 << 20].into()) }];
+            let change = Change::Batch(Batch { expectations: Vec::new(), writes });
+            builder.table.apply(&[Committed { position: Position { term: Term(1), index: Index(index) }, change }]).unwrap();
+            disk.set_capacity(capacity);
+            let snapshot = builder.build_snapshot().await.unwrap();
+            assert_eq!((snapshot.meta.last_log_id.unwrap().index(), disk.paths().len()), (kept, 1), "{index}");
+        }
     }
 }

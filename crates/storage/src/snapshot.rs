@@ -23,7 +23,7 @@ use crate::backup_archive::PackError;
 use crate::batch::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::codec::{POSITION_BYTES, Reader, common_prefix_bytes, length_field, put_position};
 use crate::disk::{
-    Disk, DiskFile, OpenMode, Priority, TEMPORARY_SUFFIX, WHOLE_FILE, WriteBack, is_missing, remove_temporary, restore_folder,
+    Disk, DiskFile, OpenMode, Priority, SpaceGuard, TEMPORARY_SUFFIX, WHOLE_FILE, WriteBack, is_missing, remove_temporary, restore_folder,
 };
 use crate::gzip::{GzipWriter, REPEAT_BYTES_MIN, REPEAT_DISTANCE_MAX, Repeat};
 use crate::hash::StateHash;
@@ -139,6 +139,13 @@ pub enum CreateError {
     File(#[from] SnapshotError),
 }
 
+impl CreateError {
+    /// Whether the snapshot did not fit on the disk. It can be tried again later.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, CreateError::File(SnapshotError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull)
+    }
+}
+
 /// The folder of snapshots: one kept, others on their way in.
 pub struct SnapshotStore {
     disk: Arc<dyn Disk>,
@@ -204,7 +211,8 @@ impl SnapshotStore {
     /// Writes a view to a new file and keeps that in the place of the older one; if a newer one is kept by then, that stays
     /// and is returned.
     ///
-    /// The view's cells are added up on the way: a table whose totals are wrong makes no snapshot.
+    /// The view's cells are added up on the way: a table whose totals are wrong makes no snapshot. If an older snapshot is kept, it stops before
+    /// it fills the disk: see [`CreateError::is_disk_full`].
     pub fn create(&self, view: &dyn TableView) -> Result<SnapshotInfo, CreateError> {
         // The log grows while a snapshot is written, and must not fill the disk meanwhile.
         let ample_bytes = file_bytes(&view.applied()?).saturating_mul(AMPLE_SPACE_FACTOR);
@@ -226,9 +234,12 @@ impl SnapshotStore {
         writer.header(&applied)?;
         let mut found = Applied { position: applied.position, membership: applied.membership.clone(), ..Applied::default() };
         let mut failed = None;
+        let mut guard = self.current().map(|_| SpaceGuard::new(&*self.disk, &self.dir));
         view.visit(Bound::Unbounded, Bound::Unbounded, &mut |key, revision, value| {
             found.count(key, revision, value);
-            match writer.record(key, revision, value) {
+            let admitted = guard.as_mut().map_or(Ok(()), |guard| guard.admit(key.len() + value.len()));
+            let admitted = admitted.map_err(|source| SnapshotError::Io { file: self.dir.clone(), source });
+            match admitted.and_then(|()| writer.record(key, revision, value)) {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(error) => {
                     failed = Some(error);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::Table;
+use storage::disk::GUARDED_BYTES;
 use storage::table::CompactOptions;
 use tokio::time::Instant;
 use types::Index;
@@ -46,6 +47,7 @@ const IDLE_CHECKS: u32 = 5;
 const MERGE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Free space that a merge or a snapshot leaves on the disk. Less than that at which writes stop: these two are what makes space again.
 const COMPACTION_RESERVE_BYTES: u64 = DISK_RESERVE_BYTES / 2;
+const _: () = assert!(FLUSH_RESERVE_BYTES < GUARDED_BYTES && GUARDED_BYTES < COMPACTION_RESERVE_BYTES);
 
 /// When a node makes snapshots and what it keeps of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,7 +154,6 @@ impl Compactor {
             // A log that is about to be purged presses no more.
             let log = if purge.is_some() && !is_routine { 0 } else { sizes.log };
             let is_due = entries > 0 && is_snapshot_due(entries, log, sizes.live, &limits, is_routine);
-            // Raft ends if it cannot write a snapshot.
             if is_due && self.space_bytes() < sizes.live + sizes.live / SNAPSHOT_FRAMING_SHARE {
                 if !std::mem::replace(&mut lacks_space, true) {
                     tracing::error!(needed_bytes = sizes.live, "a snapshot does not fit on the disk: the log grows until there is space");
@@ -211,8 +212,9 @@ impl Compactor {
         while self.tasks.sleep(TABLE_FLUSH_INTERVAL.saturating_sub(began.elapsed())).await {
             began = Instant::now();
             let table = &self.replica.table;
+            let needed_bytes = FLUSH_RESERVE_BYTES.max(table.unflushed_bytes() + FLUSH_RESERVE_BYTES / 2);
             // Waiting loses nothing: the log holds what the table lacks after a crash.
-            if table.durable() == table.applied().position || !self.folder.has_space_for(FLUSH_RESERVE_BYTES) {
+            if table.durable() == table.applied().position || !self.folder.has_space_for(needed_bytes) {
                 continue;
             }
             let Some(result) = self.on_table(|table| table.flush()).await else { return };

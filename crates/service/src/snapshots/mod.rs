@@ -151,7 +151,9 @@ impl Snapshots {
     fn begin(&self, now: Timestamp) -> Result<Begun<'_>, Error> {
         let mut restoring = self.restoring();
         if restoring.running.is_some() {
-            return Err(Error::Unavailable("this node is restoring a snapshot now: wait until it has ended, or run `conclave operator snapshot cancel`".into()));
+            return Err(Error::Unavailable(
+                "this node is restoring a snapshot now: wait until it has ended, or run `conclave operator snapshot cancel`".into(),
+            ));
         }
         let cancel = CancellationToken::new();
         restoring.running = Some(Running { since: now, received: 0, step: "receiving", cancel: cancel.clone() });

@@ -13,6 +13,7 @@ pub(crate) mod observed;
 mod ram;
 mod read_around;
 mod reclaim;
+mod space_guard;
 mod write_back;
 
 use std::any::Any;
@@ -27,6 +28,8 @@ pub(crate) use memory::Dice;
 pub use memory::{Fault, FaultPoint, MemoryDisk};
 pub use mirrored_file::{COPY_SUFFIX, MirrorError, MirroredFile};
 pub use ram::RamDisk;
+pub use space_guard::GUARDED_BYTES;
+pub(crate) use space_guard::SpaceGuard;
 pub(crate) use write_back::{Priority, WriteBack};
 
 /// How [`Disk::open`] opens a file.

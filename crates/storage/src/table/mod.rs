@@ -193,6 +193,11 @@ pub trait Table: Send + Sync + 'static {
         false
     }
 
+    /// About the most that the next [`Table::flush`] writes, in bytes.
+    fn unflushed_bytes(&self) -> u64 {
+        0
+    }
+
     /// Whether a read or a merge has found damage in the table's files. A [`Table::scrub`] says where.
     fn has_found_damage(&self) -> bool {
         false

@@ -60,7 +60,7 @@ impl LsmTable {
     fn write_merged(&self, inputs: &[Arc<Run>], are_oldest: bool, priority: Priority) -> Result<Option<Option<Run>>, CompactError> {
         let mut writer = self.folder.create_run(priority).map_err(EngineError::from)?;
         let is_wanted = || self.current().is_ok_and(|view| view.runs.iter().any(|run| Arc::ptr_eq(run, &inputs[0])));
-        let mut visited = 0_usize;
+        let (mut visited, mut admit) = (0_usize, self.folder.guard_space());
         let stopped = merge([], inputs, (Bound::Unbounded, Bound::Unbounded), |key, cell| {
             if visited.is_multiple_of(CHECK_INTERVAL_CELLS) && !is_wanted() {
                 return ControlFlow::Break(Ok(()));
@@ -69,7 +69,8 @@ impl LsmTable {
             if cell.is_none() && are_oldest {
                 return ControlFlow::Continue(());
             }
-            writer.put(key, cell).map_or_else(|error| ControlFlow::Break(Err(error)), ControlFlow::Continue)
+            let written = admit(key.len() + cell.map_or(0, |(_, value)| value.len())).and_then(|()| writer.put(key, cell));
+            written.map_or_else(|error| ControlFlow::Break(Err(error)), ControlFlow::Continue)
         });
         match stopped.map_err(|error| CompactError::Read(error.into()))? {
             None => Ok(Some(writer.finish().map_err(EngineError::from)?)),

@@ -13,7 +13,7 @@ use super::manifest::{Manifest, manifest_path};
 use super::run::{ReadFrom, Run, run_number, run_path};
 use super::writer::RunWriter;
 use super::{FileError, OpenError};
-use crate::disk::{Disk, Priority, is_missing, parent, remove_temporary, restore_folder};
+use crate::disk::{Disk, Priority, SpaceGuard, is_missing, parent, remove_temporary, restore_folder};
 use crate::scrub::IoThrottle;
 use crate::table::{Applied, ScrubError};
 
@@ -86,6 +86,12 @@ impl TableFolder {
     /// Free space on the disk; 0 if that is not known.
     pub(super) fn free_bytes(&self) -> u64 {
         self.disk.free_bytes(&self.path).unwrap_or(0)
+    }
+
+    /// Returns [`SpaceGuard::admit`] for one file of this folder.
+    pub(super) fn guard_space(&self) -> impl FnMut(usize) -> Result<(), FileError> {
+        let mut guard = SpaceGuard::new(&*self.disk, &self.path);
+        move |bytes| guard.admit(bytes).map_err(|source| FileError::io(&self.path, source))
     }
 
     pub(super) fn create_run(&self, priority: Priority) -> Result<RunWriter, FileError> {

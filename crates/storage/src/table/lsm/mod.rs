@@ -2,7 +2,7 @@
 //!
 //! Always: an apply changes memory only; Raft's log is the write-ahead log. A flush writes the changes as one sorted run and names it in the
 //! manifest, together with the totals and the applied position. So after a crash the table is as some flush left it: it may lag the log, never
-//! lead it. Files are written once, from start to end. Neither applies nor reads wait for a flush or a merge.
+//! lead it. Files are written once, from start to end. Reads never wait for a flush or a merge, and applies only if the memtable is full.
 //! Knows nothing of what keys and values mean. Layout: `docs/storage-format.md`, "Table". Reasons: ADR 51.
 
 mod cache;
@@ -386,7 +386,11 @@ impl Table for LsmTable {
     }
 
     fn is_full(&self) -> bool {
-        self.current().is_ok_and(|view| view.active.bytes() >= MEMTABLE_BYTES_MAX)
+        self.unflushed_bytes() >= MEMTABLE_BYTES_MAX as u64
+    }
+
+    fn unflushed_bytes(&self) -> u64 {
+        self.current().map_or(0, |view| view.active.bytes() as u64)
     }
 
     fn has_found_damage(&self) -> bool {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
+use rustix::io::Errno;
 use types::Revision;
 
 use super::entry::{Entry, Search};
@@ -109,7 +110,7 @@ impl Run {
             on_heap = vec![0; length];
             &mut on_heap
         });
-        self.file.read_around(bytes, block.start).map_err(|source| read_error(&self.path, source))?;
+        self.file.read_around(bytes, block.start).map_err(|source| self.unreadable_block(source))?;
         let mut entries = self.check_block(bytes, block.start)?;
         let mut search = Search::new(key);
         while !entries.is_empty() {
@@ -179,6 +180,12 @@ impl Run {
         self.has_bad_block.load(Relaxed)
     }
 
+    fn unreadable_block(&self, source: io::Error) -> FileError {
+        let error = read_error(&self.path, source);
+        self.has_bad_block.fetch_or(matches!(error, FileError::Corrupt { .. }), Relaxed);
+        error
+    }
+
     fn corrupt_block(&self, offset: u64) -> FileError {
         self.has_bad_block.store(true, Relaxed);
         FileError::corrupt(&self.path, format!("the block at byte {offset} is not as it was written"))
@@ -202,6 +209,8 @@ fn read_tail(file: &dyn DiskFile, path: &Path, info: &RunInfo) -> Result<Bytes, 
 fn read_error(path: &Path, source: io::Error) -> FileError {
     match source.kind() {
         io::ErrorKind::UnexpectedEof => FileError::corrupt(path, "it is cut short"),
+        // A bad sector would fail every start. Like other damage, it is repaired by rebuilding the table.
+        _ if Errno::from_io_error(&source) == Some(Errno::IO) => FileError::corrupt(path, format!("the disk cannot read it: {source}")),
         _ => FileError::io(path, source),
     }
 }
@@ -255,7 +264,7 @@ impl<'a> Blocks<'a> {
                 self.buffer = vec![0; length];
             }
             before_read(self.offset + length as u64);
-            self.run.file.read_exact_at(&mut self.buffer[..length], self.offset).map_err(|source| read_error(&self.run.path, source))?;
+            self.run.file.read_exact_at(&mut self.buffer[..length], self.offset).map_err(|source| self.run.unreadable_block(source))?;
             self.buffered = self.offset..self.offset + length as u64;
             self.read_ahead_bytes = (2 * length).min(READ_AHEAD_BYTES_MAX);
         }
@@ -300,5 +309,16 @@ impl RunCursor<'_> {
         self.revision = Revision(entry.number);
         self.value = entry.value.map(|value| self.entries.start - value.len()..self.entries.start);
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bad_sector_is_damage_and_a_lack_of_memory_is_not() {
+        assert!(matches!(read_error(Path::new("run"), Errno::IO.into()), FileError::Corrupt { .. }));
+        assert!(matches!(read_error(Path::new("run"), Errno::NOMEM.into()), FileError::Io { .. }));
     }
 }

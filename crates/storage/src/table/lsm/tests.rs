@@ -520,3 +520,31 @@ fn a_flush_stops_resting_when_a_replacement_waits_for_it() {
     });
     assert_eq!(table.applied(), source.applied());
 }
+
+#[test]
+fn a_merge_stops_before_it_fills_the_disk() {
+    let disk = MemoryDisk::new();
+    let table = open(&disk).unwrap();
+    for _ in 0..2 {
+        write_mib(&table, 4);
+        let (estimate, before) = (table.unflushed_bytes(), table.disk_bytes());
+        table.flush().unwrap();
+        assert!(table.disk_bytes() - before <= estimate);
+    }
+    let (files, want) = (disk.paths(), content(&table));
+    // The options still promise the space that something else has taken.
+    disk.set_capacity(Some(table.disk_bytes() + crate::disk::GUARDED_BYTES + (1 << 20)));
+    assert!(matches!(table.compact(IDLE), Err(CompactError::Write(_))));
+    assert!(disk.paths() == files && content(&table) == want);
+    disk.set_capacity(None);
+    assert!(table.compact(IDLE).unwrap());
+}
+
+#[test]
+fn a_run_that_is_cut_short_while_open_is_reported_as_damage() {
+    let disk = MemoryDisk::new();
+    let table = table_in_use(&disk, 6);
+    let path = table.files().flushed.runs[3].path.clone();
+    disk.open(&path, OpenMode::Write).unwrap().set_len(30).unwrap();
+    assert!(table.compact(BUSY).is_err() && table.has_found_damage());
+}
