@@ -292,6 +292,33 @@ async fn a_node_that_dies_while_it_restores_leaves_everything_as_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cancel_never_succeeds_for_a_restore_that_takes_effect() {
+    let cluster = Cluster::builder().nodes(1).open().await;
+    let (client, snapshot) = (cluster.client(), file(&cluster, "a.snap"));
+    put(&client, "a", "saved").await;
+    run(&cluster, 0, "operator snapshot save", &snapshot).expect_code(0);
+    let progress = "sys/storage/raft/snapshot/progress";
+    // Follows the moment of the last step: later after a cancel in time, earlier after one that was late.
+    let mut delay = Duration::from_millis(2);
+    for round in 0..60 {
+        put(&client, "a", "later").await;
+        let (address, token, path) = (cluster.nodes[0].api_address(), cluster.keys().root_token.clone(), snapshot.clone());
+        let restoring =
+            tokio::task::spawn_blocking(move || Command::new("operator snapshot restore").to(&address, &token).arg(&path).run());
+        let has_begun = async || {
+            let answer = client.request(Method::Get, progress).send().await.unwrap();
+            !answer.json::<Value>().unwrap()["data"]["receiving"].is_null()
+        };
+        while !restoring.is_finished() && !has_begun().await {}
+        tokio::time::sleep(delay).await;
+        let is_cancelled = client.request(Method::Delete, progress).send().await.is_ok();
+        restoring.await.unwrap();
+        assert!(!is_cancelled || get(&client, "a").await == Some("later".into()), "round {round}");
+        delay = delay.mul_f64(if is_cancelled { 1.2 } else { 0.8 });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn scheduled_snapshots_are_kept_pruned_and_tried() {
     let mut cluster = Cluster::builder().nodes(1).open().await;
     let client = cluster.client();

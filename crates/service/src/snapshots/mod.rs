@@ -118,11 +118,14 @@ struct Restoring {
 }
 
 /// A restore that was asked for here.
+#[derive(Clone)]
 struct Running {
     since: Timestamp,
     received: u64,
     step: &'static str,
     cancel: CancellationToken,
+    /// The cluster's restore epoch before this restore, from the moment that it can replace records.
+    epoch_before: Option<u64>,
 }
 
 impl Default for Snapshots {
@@ -156,7 +159,7 @@ impl Snapshots {
             ));
         }
         let cancel = CancellationToken::new();
-        restoring.running = Some(Running { since: now, received: 0, step: "receiving", cancel: cancel.clone() });
+        restoring.running = Some(Running { since: now, received: 0, step: "receiving", cancel: cancel.clone(), epoch_before: None });
         Ok(Begun { snapshots: self, cancel })
     }
 
@@ -169,9 +172,10 @@ impl Snapshots {
         (running.unwrap_or_default(), restoring.last.clone().unwrap_or_default())
     }
 
-    fn cancel(&self) -> bool {
+    /// Tells this node's restore to stop, and returns it. It may be past its last step already.
+    fn cancel(&self) -> Option<Running> {
         let restoring = self.restoring();
-        restoring.running.as_ref().inspect(|running| running.cancel.cancel()).is_some()
+        restoring.running.clone().inspect(|running| running.cancel.cancel())
     }
 }
 
@@ -191,6 +195,12 @@ impl Begun<'_> {
     fn step(&self, step: &'static str) {
         if let Some(running) = &mut self.snapshots.restoring().running {
             running.step = step;
+        }
+    }
+
+    fn begin_replacing(&self, epoch_before: u64) {
+        if let Some(running) = &mut self.snapshots.restoring().running {
+            (running.step, running.epoch_before) = ("restoring", Some(epoch_before));
         }
     }
 
@@ -228,10 +238,10 @@ mod tests {
         begun.step("checking");
         assert!(snapshots.begin(Timestamp(1)).is_err());
         assert_eq!((snapshots.show().0["received_bytes"].clone(), snapshots.show().0["step"].clone()), (7.into(), "checking".into()));
-        assert!(snapshots.cancel() && begun.cancel.is_cancelled());
+        assert!(snapshots.cancel().is_some() && begun.cancel.is_cancelled());
         begun.ended(json!("x"));
         drop(begun);
-        assert_eq!((snapshots.show(), snapshots.cancel()), ((Value::Null, json!("x")), false));
+        assert_eq!((snapshots.show(), snapshots.cancel().is_some()), ((Value::Null, json!("x")), false));
         assert!(snapshots.begin(Timestamp(2)).is_ok());
     }
 }

@@ -54,7 +54,7 @@ async fn restore(scope: &Scope<'_>, force: bool) -> Result<Outcome, Error> {
     let by = caller_name(scope)?;
     let restored = async {
         let archive = receive(barrier, upload, &begun).await?;
-        begun.step("restoring");
+        begun.begin_replacing(barrier.restore_epoch().await.map_err(of_restore)?);
         barrier.restore(archive, force, &by, begun.cancel.clone()).await.map_err(of_restore)
     };
     match restored.await {
@@ -138,10 +138,22 @@ impl Operation<ServiceContext> for ReadProgress {
 impl Operation<ServiceContext> for CancelRestore {
     async fn plan(&self, scope: &Scope<'_>) -> Result<Outcome, Error> {
         let here = scope.snapshots.cancel();
-        match barrier(scope)?.cancel_restore().await {
-            Ok(false) if !here => Err(Error::NotFound("no restore is under way".into())),
+        let barrier = barrier(scope)?;
+        let cancelled = barrier.cancel_restore().await;
+        // Nothing is staged before a restore's first step, but neither after its last.
+        if let (Ok(false), Some(before)) = (&cancelled, here.as_ref().and_then(|running| running.epoch_before))
+            && barrier.restore_epoch().await.map_err(of_restore)? != before
+        {
+            return Err(Error::NotFound("too late to cancel: the restore has replaced the records".into()));
+        }
+        match cancelled {
+            Ok(false) if here.is_none() => Err(Error::NotFound(
+                "no restore is under way (while a snapshot is uploaded and checked, cancel it at the node that receives it)".into(),
+            )),
             Ok(_) => Ok(Outcome::answer(Answer::Done)),
-            Err(RestoreError::Busy(_)) => Err(Error::Unavailable("the restore goes on at this moment: cancel it again".into())),
+            Err(RestoreError::Busy(_)) => {
+                Err(Error::Unavailable("the restore may have ended meanwhile: see `conclave operator snapshot progress`".into()))
+            }
             Err(error) => Err(of_restore(error)),
         }
     }
