@@ -514,8 +514,11 @@ impl<S: AsyncRead + Unpin> Watched<S> {
         }
         let mut byte = [0];
         let mut buffer = ReadBuf::new(&mut byte);
-        if Pin::new(&mut self.stream).poll_read(context, &mut buffer)?.is_pending() {
-            return Ok(());
+        match Pin::new(&mut self.stream).poll_read(context, &mut buffer) {
+            Poll::Pending => return Ok(()),
+            // TLS reports it so if the client ends without `close_notify`.
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+            Poll::Ready(read) => read?,
         }
         if let [byte] = *buffer.filled() {
             // Of the body, which hyper may be waiting for, or of the next request.
@@ -651,6 +654,23 @@ mod tests {
             assert_eq!(answer.starts_with("HTTP/1.1 200"), is_answered, "{millis} ms");
             assert!(began.elapsed() < 2 * HALF_CLOSED_MAX, "{millis} ms");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tls_client_that_ends_without_close_notify_gets_the_same_moment() {
+        struct Truncated;
+        impl AsyncRead for Truncated {
+            fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+                Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()))
+            }
+        }
+        let (activity, mut context) = (activity(), Context::from_waker(std::task::Waker::noop()));
+        let _running = activity.begin();
+        let mut server = Watched::new(Truncated, HEADER_MAX, activity.clone(), || false);
+        server.protocol = Protocol::Http1;
+        assert!(server.watch_client(&mut context).is_ok());
+        tokio::time::sleep(2 * HALF_CLOSED_MAX).await;
+        assert!(server.watch_client(&mut context).is_err());
     }
 
     #[tokio::test(start_paused = true)]
