@@ -193,5 +193,6 @@ async fn a_single_node_refuses_to_start_without_its_log() {
         assert!(!cluster.nodes[0].wait(CAUGHT_UP_MAX).success());
         let trace = &cluster.nodes[0].trace()[from..];
         assert!(trace.contains("its files were removed") && trace.contains("docs/operate/repair.md"), "{trace}");
+        assert_eq!(fs::read_dir(cluster.nodes[0].data_dir.join("log")).unwrap().count(), 0, "the refused start has left a log");
     }
 }

@@ -65,10 +65,14 @@ pub(crate) async fn start<F>(config: &Config, data_dir: &DataDir, mut start: imp
 where
     F: Future<Output = Result<Raft, StartError>>,
 {
+    let is_log_new = match data_dir.disk().list(&data_dir.log()) {
+        Ok(files) => files.is_empty(),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let error = match open(config, data_dir).and_then(|state| require_log(state, data_dir)) {
+        let error = match open(config, data_dir).and_then(|state| require_log(state, data_dir, is_log_new)) {
             Ok(state) => match start(state).await {
                 Ok(raft) => return data_dir.remove_redb_table().map(|()| raft).map_err(RunError::Conversion),
                 Err(error) => error.into(),
@@ -91,17 +95,29 @@ where
 }
 
 /// Refuses a new log beside older data. The log that was removed may have held acknowledged writes that the table lacks.
-fn require_log(state: State, data_dir: &DataDir) -> Result<State, RunError> {
+///
+/// `is_new`: this start has created all files of the log.
+fn require_log(state: State, data_dir: &DataDir, is_new: bool) -> Result<State, RunError> {
     let (log, _) = &state.log;
     let applied = state.table.applied().position.max(state.snapshots.current().and_then(|info| info.applied.position));
     match applied {
         Some(applied) if log.vote().is_none() && log.bounds().last.is_none() => {
+            drop(state);
+            // Its files would be in the way of those that an operator copies back.
+            if is_new && let Err(error) = remove_files(&*data_dir.disk(), &data_dir.log()) {
+                tracing::warn!(%error, "cannot remove the empty log that this start has created");
+            }
             let reason =
                 format!("the log in {} is empty, but entry {applied} was applied: its files were removed", data_dir.log().display());
             Err(StartError::Incomplete(reason.into()).into())
         }
         _ => Ok(state),
     }
+}
+
+fn remove_files(disk: &dyn Disk, folder: &std::path::Path) -> std::io::Result<()> {
+    disk.list(folder)?.iter().try_for_each(|name| disk.remove(&folder.join(name)))?;
+    disk.sync_dir(folder)
 }
 
 /// Opens what is in the folder.
