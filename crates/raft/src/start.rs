@@ -244,7 +244,7 @@ impl Core {
         tasks.spawn(check::watch_checks(Arc::clone(check), Arc::clone(participation), Arc::clone(termination), tasks.clone()));
         let (folder, proposer) = (Arc::clone(data_folder), self.proposer.clone());
         tasks.spawn(check::check_at_snapshots(cluster.clone(), replica.clone(), folder, proposer, tasks.clone()));
-        tasks.spawn(compactor.clone().compact_table());
+        tasks.spawn(compactor.clone().compact_table(compaction));
         tasks.spawn(compactor.compact_log(compaction));
     }
 }

@@ -30,7 +30,8 @@ use crate::witness::{Invariant, Violation, Witness, WitnessedTable};
 /// The data folder of every node, each on a disk of its own.
 const DATA_FOLDER: &str = "/data";
 /// Small, so that a history of seconds sees snapshots, purges and nodes that fall behind them.
-const COMPACTION: Compaction = Compaction { interval: Duration::from_millis(200), entries: 100, entries_kept: 25 };
+const COMPACTION: Compaction =
+    Compaction { interval: Duration::from_millis(200), entries: 100, entries_kept: 25, cleanup_interval: Duration::from_hours(24) };
 /// Small for the same reason.
 const SEGMENT_BYTES: u64 = 16 << 10;
 /// How long the tasks of a crashed process may take until each has met its end.

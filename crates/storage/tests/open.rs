@@ -59,7 +59,7 @@ fn a_million_secrets_open_in_seconds() {
     assert_eq!(table.applied(), applied);
     measure("recount of every cell, as a scrub does", || table.view().unwrap().verify().unwrap());
     let began = Instant::now();
-    while table.compact(CompactOptions { is_idle: true, space_bytes: u64::MAX }).unwrap() {}
+    while table.compact(CompactOptions { mode: storage::table::CompactMode::Idle, space_bytes: u64::MAX }).unwrap() {}
     println!("merges: {:?}, then {} on disk", began.elapsed(), table.disk_bytes());
     drop(table);
     measure("merged table", open_table);

@@ -83,7 +83,9 @@ fn cost_of_each_step() {
         table.flush().unwrap();
     });
     println!("{} cells, {} MiB", table.applied().keys, table.applied().bytes >> 20);
-    timed("merge the table's runs", || table.compact(CompactOptions { is_idle: true, space_bytes: u64::MAX }).unwrap());
+    timed("merge the table's runs", || {
+        table.compact(CompactOptions { mode: storage::table::CompactMode::Idle, space_bytes: u64::MAX }).unwrap()
+    });
     let about = About {
         id: "cost".into(),
         cluster_id: "00000000-0000-0000-0000-000000000001".into(),

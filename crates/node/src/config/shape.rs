@@ -69,6 +69,7 @@ pub(super) const RAFT_KEYS: Keys = Keys {
         "snapshot_interval",
         "snapshot_threshold",
         "trailing_logs",
+        "cleanup_interval",
         "scrub_interval",
         "performance_multiplier",
         "retry_join_as_non_voter",
@@ -541,11 +542,13 @@ fn timing(section: &Section<'_>) -> Option<Timing> {
 }
 
 fn compaction(section: &Section<'_>) -> Option<Compaction> {
-    let Compaction { interval, entries, entries_kept } = Compaction::default();
+    let Compaction { interval, entries, entries_kept, cleanup_interval } = Compaction::default();
     let interval = section.duration("snapshot_interval", interval, Duration::from_secs(1)..=Duration::from_secs(24 * 60 * 60));
+    let cleanup_interval =
+        section.duration("cleanup_interval", cleanup_interval, Duration::from_secs(1)..=Duration::from_secs(24 * 60 * 60));
     let entries = section.integer("snapshot_threshold", entries, 100..=100_000_000);
     let entries_kept = section.integer("trailing_logs", entries_kept, 0..=100_000_000);
-    Some(Compaction { interval: interval?, entries: entries?, entries_kept: entries_kept? })
+    Some(Compaction { interval: interval?, entries: entries?, entries_kept: entries_kept?, cleanup_interval: cleanup_interval? })
 }
 
 fn memory_storage(section: &Section<'_>) -> Option<StorageConfig> {

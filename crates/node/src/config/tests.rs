@@ -797,8 +797,15 @@ fn snapshots_are_made_as_vaults_keys_say() {
             "api_addr = \"http://127.0.0.1:8200\"\nlistener \"tcp\" {{\n tls_disable = true\n}}\nstorage \"raft\" {{\n path = \"/data\"\n node_id = \"n1\"\n{keys}\n}}\n"
         )
     };
-    let given = parse(&storage("snapshot_interval = \"2m\"\n snapshot_threshold = \"8192\"\n trailing_logs = 100")).unwrap();
-    let want = raft::Compaction { interval: Duration::from_secs(120), entries: 8192, entries_kept: 100 };
+    let given =
+        parse(&storage("snapshot_interval = \"2m\"\n snapshot_threshold = \"8192\"\n trailing_logs = 100\n cleanup_interval = \"6h\""))
+            .unwrap();
+    let want = raft::Compaction {
+        interval: Duration::from_secs(120),
+        entries: 8192,
+        entries_kept: 100,
+        cleanup_interval: Duration::from_hours(6),
+    };
     assert_eq!((given.storage.compaction, given.warnings), (want, Vec::new()));
     for (text, want) in [("0s", Duration::ZERO), ("36h", Duration::from_secs(36 * 3600))] {
         let given = parse(&storage(&format!("scrub_interval = \"{text}\""))).unwrap();
@@ -814,6 +821,7 @@ fn snapshots_are_made_as_vaults_keys_say() {
         "snapshot_interval = \"1ms\"",
         "snapshot_threshold = 5",
         "trailing_logs = -1",
+        "cleanup_interval = \"0s\"",
     ] {
         let key = wrong.split(' ').next().unwrap();
         let said = mistakes(&storage(wrong));

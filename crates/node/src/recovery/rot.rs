@@ -59,7 +59,7 @@ fn config(has_peers: bool) -> Config {
                 listener \"tcp\" {\n address = \"127.0.0.1:8200\"\n tls_disable = true\n}\n\
                 storage \"raft\" {\n path = \"/n1\"\n node_id = \"n1\"\n}\n";
     let mut config = Config::parse(text, "n1.hcl", Path::new("/")).unwrap();
-    config.storage.compaction = Compaction { interval: Duration::from_millis(50), entries: 50, entries_kept: 60 };
+    config.storage.compaction = Compaction { interval: Duration::from_millis(50), entries: 50, entries_kept: 60, ..Compaction::default() };
     if has_peers {
         let file = || PathBuf::from("/dev/null");
         let address = config.api_addr.clone();

@@ -3,6 +3,7 @@
 //!
 //! Always: the log keeps what the newest snapshot does not hold. A snapshot copies the whole table, so the larger the table, the rarer snapshots
 //! are: what they add to the cost of a write does not grow with the table.
+//! However little is written, a periodic cleanup removes deleted and overwritten cells from all three kinds of files.
 //! Knows nothing of what is stored.
 
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::Table;
 use storage::disk::GUARDED_BYTES;
-use storage::table::CompactOptions;
+use storage::table::{CompactMode, CompactOptions};
 use tokio::time::Instant;
 use types::Index;
 
@@ -43,6 +44,8 @@ const LOG_SHARE: u64 = 8;
 const KEPT_SHARE: u64 = 4;
 /// A table is idle if at most one entry was applied before each of so many checks. The leader writes one now and then by itself.
 const IDLE_CHECKS: u32 = 5;
+/// The first cleanup comes so long after the start at the latest, so that daily restarts do not prevent it.
+const FIRST_CLEANUP_MAX: Duration = Duration::from_hours(1);
 /// The pause after a merge that failed.
 const MERGE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Free space that a merge or a snapshot leaves on the disk. Less than that at which writes stop: these two are what makes space again.
@@ -58,11 +61,13 @@ pub struct Compaction {
     pub entries: u64,
     /// So many entries that a snapshot holds stay in the log, at most.
     pub entries_kept: u64,
+    /// How often all deleted and overwritten cells are removed from log, snapshot and table. They may be destroyed secrets or replaced seals.
+    pub cleanup_interval: Duration,
 }
 
 impl Default for Compaction {
     fn default() -> Compaction {
-        Compaction { interval: Duration::from_secs(30), entries: 50_000, entries_kept: 10_000 }
+        Compaction { interval: Duration::from_secs(30), entries: 50_000, entries_kept: 10_000, cleanup_interval: Duration::from_hours(24) }
     }
 }
 
@@ -118,6 +123,28 @@ impl Replica {
     }
 }
 
+/// Says when a cleanup is due.
+struct CleanupTimer {
+    interval: Duration,
+    next: Instant,
+}
+
+impl CleanupTimer {
+    fn new(interval: Duration) -> CleanupTimer {
+        CleanupTimer { interval, next: Instant::now() + interval.min(FIRST_CLEANUP_MAX) }
+    }
+
+    /// Returns `true` once in each interval.
+    fn take_due(&mut self) -> bool {
+        let now = Instant::now();
+        let is_due = now >= self.next;
+        if is_due {
+            self.next = now + self.interval;
+        }
+        is_due
+    }
+}
+
 /// The three tasks that keep this node's files in order.
 #[derive(Clone)]
 pub(crate) struct Compactor {
@@ -138,6 +165,7 @@ impl Compactor {
         let mut checked_at = Instant::now();
         let mut snapshot_at = Instant::now();
         let (mut applied_before, mut lacks_space) = (None, false);
+        let (mut cleanup, mut cleanup_through) = (CleanupTimer::new(limits.cleanup_interval), None);
         let pause = || if self.replica.log.stats().bytes < LOG_BYTES_PRESSING / 4 { CHECK_INTERVAL } else { LARGE_LOG_CHECK_INTERVAL };
         while self.tasks.sleep(limits.interval.min(pause())).await {
             let at_interval = checked_at.elapsed() >= limits.interval;
@@ -145,15 +173,20 @@ impl Compactor {
                 checked_at = Instant::now();
             }
             let Progress { applied, snapshot, purged } = self.progress();
+            if cleanup_through <= purged && !self.folder.is_full() && cleanup.take_due() {
+                cleanup_through = self.end_segment();
+            }
             let sizes = self.replica.sizes();
             let is_quiet = at_interval && std::mem::replace(&mut applied_before, applied) == applied;
             let is_routine = at_interval && (is_quiet || snapshot_at.elapsed() >= snapshot_pause(sizes.live));
             let entries = applied.map_or(0, |applied| applied.0 + 1).saturating_sub(snapshot.map_or(0, |snapshot| snapshot.0 + 1));
             let purgeable = self.replica.purgeable(&limits, sizes.live, snapshot, is_quiet).filter(|through| Some(*through) > purged);
             let purge = purgeable.filter(|_| at_interval || sizes.log >= LOG_BYTES_PRESSING);
+            let purge = purge.max(cleanup_through.filter(|_| purged < cleanup_through && cleanup_through <= snapshot));
             // A log that is about to be purged presses no more.
             let log = if purge.is_some() && !is_routine { 0 } else { sizes.log };
-            let is_due = entries > 0 && is_snapshot_due(entries, log, sizes.live, &limits, is_routine);
+            let is_cleanup = snapshot < cleanup_through && cleanup_through <= applied;
+            let is_due = is_cleanup || (entries > 0 && is_snapshot_due(entries, log, sizes.live, &limits, is_routine));
             if is_due && self.space_bytes() < sizes.live + sizes.live / SNAPSHOT_FRAMING_SHARE {
                 if !std::mem::replace(&mut lacks_space, true) {
                     tracing::error!(needed_bytes = sizes.live, "a snapshot does not fit on the disk: the log grows until there is space");
@@ -174,6 +207,12 @@ impl Compactor {
         }
     }
 
+    /// Begins a new log segment, and returns the entry whose purge removes all earlier segments.
+    fn end_segment(&self) -> Option<Index> {
+        self.replica.log.roll(Box::new(drop));
+        self.replica.log.bounds().last.map(|last| last.index)
+    }
+
     /// How much a merge or a snapshot may write.
     fn space_bytes(&self) -> u64 {
         self.folder.free_bytes().unwrap_or(0).saturating_sub(COMPACTION_RESERVE_BYTES)
@@ -187,12 +226,18 @@ impl Compactor {
     }
 
     /// Merges the table's files whenever that is due, until the node stops.
-    pub(crate) async fn compact_table(self) {
+    pub(crate) async fn compact_table(self, limits: Compaction) {
+        let mut cleanup = CleanupTimer::new(limits.cleanup_interval);
         let (mut applied_before, mut quiet_checks, mut pause) = (0, 0_u32, CHECK_INTERVAL);
         while self.tasks.sleep(pause).await {
             let applied = self.replica.table.applied().position.map_or(0, |position| position.index.0);
             quiet_checks = if applied <= std::mem::replace(&mut applied_before, applied) + 1 { quiet_checks.saturating_add(1) } else { 0 };
-            let options = CompactOptions { is_idle: quiet_checks >= IDLE_CHECKS, space_bytes: self.space_bytes() };
+            let mode = match quiet_checks {
+                _ if cleanup.take_due() => CompactMode::Full,
+                IDLE_CHECKS.. => CompactMode::Idle,
+                _ => CompactMode::Busy,
+            };
+            let options = CompactOptions { mode, space_bytes: self.space_bytes() };
             // Closing the table ends a merge.
             let Some(Some(merged)) = self.tasks.until_stop(self.on_table(move |table| table.compact(options))).await else { return };
             pause = match merged {

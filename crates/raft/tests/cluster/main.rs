@@ -156,7 +156,12 @@ async fn start_on(
     let raft = Raft::start(Parts {
         node_id: id(number),
         timing: Timing::default(),
-        compaction: Compaction { interval: Duration::from_millis(50), entries: snapshot_interval, entries_kept: snapshot_interval / 4 },
+        compaction: Compaction {
+            interval: Duration::from_millis(50),
+            entries: snapshot_interval,
+            entries_kept: snapshot_interval / 4,
+            ..Compaction::default()
+        },
         log: Log::open(Arc::clone(&disk), Path::new("/data/log"), LogOptions::default()).unwrap(),
         // With the paused clock of these tests, a stall of the machine causes no election.
         flushing: Flushing::Task { latency: Duration::from_millis(1) },

@@ -84,14 +84,14 @@ impl Observer for Deaf {
     fn replaced(&self, _table: &dyn TableView) {}
 }
 
-async fn start(root: &Path) -> Raft {
+async fn start(root: &Path, compaction: Compaction) -> Raft {
     let disk: Arc<dyn Disk> = Arc::new(FsDisk);
     let options = LogOptions::default();
     let table = LsmTable::open(Arc::clone(&disk), &root.join("table")).unwrap();
     let raft = Raft::start(Parts {
         node_id: NodeId::from(1),
         timing: Timing::default(),
-        compaction: Compaction { interval: Duration::from_secs(2), ..Compaction::default() },
+        compaction,
         log: Log::open(Arc::clone(&disk), &root.join("log"), options).unwrap(),
         flushing: Flushing::Thread,
         table: Arc::new(table),
@@ -125,7 +125,7 @@ fn disk_bytes(folder: &Path) -> u64 {
 async fn ten_times_over_takes_two_and_a_half_times_the_room() {
     let root = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(root.path().join("log")).unwrap();
-    let raft = start(root.path()).await;
+    let raft = start(root.path(), Compaction { interval: Duration::from_secs(2), ..Compaction::default() }).await;
     let mut seed = 7_u64;
     let mut draw = move |below: usize| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -174,5 +174,33 @@ async fn ten_times_over_takes_two_and_a_half_times_the_room() {
     }
     // The log presses at 64 MiB; a snapshot is made, and the table copied, beside what is there.
     assert!(most < 12 * LIVE_BYTES as u64, "{most} bytes while it was written");
+    raft.shutdown().await;
+}
+
+/// Waits until `text` is in the files of exactly these folders.
+async fn await_found_in(root: &Path, text: &str, wanted: &[&str]) {
+    let has_text = |file: std::fs::DirEntry| std::fs::read(file.path()).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text));
+    let began = Instant::now();
+    loop {
+        let mut found = vec!["log", "snapshots", "table"];
+        found.retain(|folder| std::fs::read_dir(root.join(folder)).unwrap().flatten().any(has_text));
+        if found == wanted {
+            return;
+        }
+        assert!(began.elapsed() < PATIENCE, "it is in {found:?}, not in {wanted:?}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cleanup_removes_one_small_deleted_value_from_all_files() {
+    const VALUE: &str = "a value that is deleted later";
+    let root = tempfile::tempdir().unwrap();
+    let raft = start(root.path(), Compaction { cleanup_interval: Duration::from_secs(1), ..Compaction::default() }).await;
+    for (value, folders) in [(Some(Bytes::from(VALUE)), &["snapshots", "table"][..]), (None, &[])] {
+        let batch = Batch { expectations: Vec::new(), writes: vec![Write { key: Bytes::from("key"), value }] };
+        raft.propose(batch.encode().unwrap()).await.unwrap();
+        await_found_in(root.path(), VALUE, folders).await;
+    }
     raft.shutdown().await;
 }

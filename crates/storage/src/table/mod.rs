@@ -109,11 +109,22 @@ impl Applied {
     }
 }
 
+/// How many overwritten and deleted cells [`Table::compact`] tolerates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CompactMode {
+    /// Many, because the table is being written.
+    Busy,
+    /// Few, because nothing has been written for a while.
+    Idle,
+    /// None.
+    Full,
+}
+
 /// What [`Table::compact`] needs to know of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompactOptions {
-    /// Whether nothing has been written for a while, so that it is worth more work to save space.
-    pub is_idle: bool,
+    /// How much work the removal of overwritten and deleted cells is worth.
+    pub mode: CompactMode,
     /// How much of the disk it may use meanwhile, in bytes.
     pub space_bytes: u64,
 }

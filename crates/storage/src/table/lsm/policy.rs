@@ -4,7 +4,7 @@
 //! Knows only sizes.
 
 use super::manifest::RunInfo;
-use crate::table::CompactOptions;
+use crate::table::{CompactMode, CompactOptions};
 
 /// A run is merged with all newer ones when together they are this many times its size. So a cell is copied about once each time that the table
 /// grows by this factor, and there are at most five runs of similar size.
@@ -20,7 +20,11 @@ const IDLE_GARBAGE_SHARE: u64 = 10;
 pub(super) fn choose(runs: &[RunInfo], live_bytes: u64, options: CompactOptions) -> Option<usize> {
     let content_bytes = runs.iter().map(|run| run.content_bytes).sum::<u64>();
     let garbage = content_bytes.saturating_sub(live_bytes);
-    let tolerated = GARBAGE_BYTES_MIN + if options.is_idle { live_bytes / IDLE_GARBAGE_SHARE } else { live_bytes };
+    let tolerated = match options.mode {
+        CompactMode::Busy => GARBAGE_BYTES_MIN + live_bytes,
+        CompactMode::Idle => GARBAGE_BYTES_MIN + live_bytes / IDLE_GARBAGE_SHARE,
+        CompactMode::Full => 0,
+    };
     // A merge of all runs writes only what is live. Filters and indexes take about the same share as now.
     let file_bytes = runs.iter().map(RunInfo::file_bytes).sum::<u64>();
     let merged_bytes = (u128::from(file_bytes) * u128::from(live_bytes)).checked_div(content_bytes.into()).unwrap_or(0);
@@ -54,23 +58,27 @@ mod tests {
 
     #[test]
     fn runs_of_similar_size_and_garbage_are_merged_if_there_is_space() {
-        for (sizes, live, is_idle, space, want) in [
-            (&[][..], 0, true, 999, None),
-            (&[2, 2, 2, 2, 2, 100], 110, false, 999, None),
-            (&[2, 2, 2, 2, 2, 2, 100], 112, false, 999, Some(6)),
-            (&[2, 2, 2, 2, 2, 2, 100], 112, false, 11, None),
-            (&[10, 10, 10, 2, 10, 10, 10, 100], 162, false, 999, Some(7)),
+        use CompactMode::{Busy, Full, Idle};
+        for (sizes, live, mode, space, want) in [
+            (&[][..], 0, Idle, 999, None),
+            (&[2, 2, 2, 2, 2, 100], 110, Busy, 999, None),
+            (&[2, 2, 2, 2, 2, 2, 100], 112, Busy, 999, Some(6)),
+            (&[2, 2, 2, 2, 2, 2, 100], 112, Busy, 11, None),
+            (&[10, 10, 10, 2, 10, 10, 10, 100], 162, Busy, 999, Some(7)),
             // Garbage.
-            (&[20, 100], 100, false, 999, None),
-            (&[20, 100], 100, true, 999, Some(2)),
-            (&[20, 100], 50, false, 999, Some(2)),
+            (&[20, 100], 100, Busy, 999, None),
+            (&[20, 100], 100, Idle, 999, Some(2)),
+            (&[20, 100], 50, Busy, 999, Some(2)),
+            (&[1, 100], 100, Idle, 999, None),
+            (&[1, 100], 100, Full, 999, Some(2)),
+            (&[1, 100], 101, Full, 999, None),
             // It needs space for what is live, however much garbage there is.
-            (&[2, 2, 2, 2, 2, 2, 100], 10, false, 11, Some(7)),
-            (&[2, 2, 2, 2, 2, 2, 100], 40, false, 30, Some(6)),
-            (&[20, 100], 0, false, 0, Some(2)),
+            (&[2, 2, 2, 2, 2, 2, 100], 10, Busy, 11, Some(7)),
+            (&[2, 2, 2, 2, 2, 2, 100], 40, Busy, 30, Some(6)),
+            (&[20, 100], 0, Busy, 0, Some(2)),
         ] {
             let runs: Vec<_> = sizes.iter().map(|size| run(size * MIB)).collect();
-            assert_eq!(choose(&runs, live * MIB, CompactOptions { is_idle, space_bytes: space * MIB }), want, "{sizes:?} for {live}");
+            assert_eq!(choose(&runs, live * MIB, CompactOptions { mode, space_bytes: space * MIB }), want, "{sizes:?} for {live}");
         }
     }
 

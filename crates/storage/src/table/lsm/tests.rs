@@ -16,10 +16,10 @@ use crate::disk::observed::{DiskCall, ObservedDisk};
 use crate::disk::{Dice, Fault, FaultPoint, FsDisk, MemoryDisk, OpenMode};
 use crate::snapshot::SnapshotStore;
 use crate::table::conformance::{all, at, batch, cells, history};
-use crate::table::{Cell, Change, MemoryTable};
+use crate::table::{Cell, Change, CompactMode, MemoryTable};
 
-const BUSY: CompactOptions = CompactOptions { is_idle: false, space_bytes: u64::MAX };
-const IDLE: CompactOptions = CompactOptions { is_idle: true, space_bytes: u64::MAX };
+const BUSY: CompactOptions = CompactOptions { mode: CompactMode::Busy, space_bytes: u64::MAX };
+const IDLE: CompactOptions = CompactOptions { mode: CompactMode::Idle, space_bytes: u64::MAX };
 
 fn folder() -> &'static Path {
     Path::new("/n1/table")
