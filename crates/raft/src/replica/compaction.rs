@@ -173,9 +173,6 @@ impl Compactor {
                 checked_at = Instant::now();
             }
             let Progress { applied, snapshot, purged } = self.progress();
-            if cleanup_through <= purged && !self.folder.is_full() && cleanup.take_due() {
-                cleanup_through = self.end_segment();
-            }
             let sizes = self.replica.sizes();
             let is_quiet = at_interval && std::mem::replace(&mut applied_before, applied) == applied;
             let is_routine = at_interval && (is_quiet || snapshot_at.elapsed() >= snapshot_pause(sizes.live));
@@ -203,6 +200,9 @@ impl Compactor {
                 && self.raft.trigger().purge_log(through.0).await.is_err()
             {
                 return;
+            }
+            if !is_cleanup && !self.folder.is_full() && cleanup.take_due() {
+                cleanup_through = self.end_segment();
             }
         }
     }
@@ -232,12 +232,14 @@ impl Compactor {
         while self.tasks.sleep(pause).await {
             let applied = self.replica.table.applied().position.map_or(0, |position| position.index.0);
             quiet_checks = if applied <= std::mem::replace(&mut applied_before, applied) + 1 { quiet_checks.saturating_add(1) } else { 0 };
+            let space_bytes = self.space_bytes();
             let mode = match quiet_checks {
-                _ if cleanup.take_due() => CompactMode::Full,
+                // It stays due until it fits.
+                _ if space_bytes >= self.replica.table.disk_bytes() && cleanup.take_due() => CompactMode::Full,
                 IDLE_CHECKS.. => CompactMode::Idle,
                 _ => CompactMode::Busy,
             };
-            let options = CompactOptions { mode, space_bytes: self.space_bytes() };
+            let options = CompactOptions { mode, space_bytes };
             // Closing the table ends a merge.
             let Some(Some(merged)) = self.tasks.until_stop(self.on_table(move |table| table.compact(options))).await else { return };
             pause = match merged {
@@ -245,6 +247,9 @@ impl Compactor {
                 Ok(false) => CHECK_INTERVAL,
                 Err(error) => {
                     tracing::error!(error = &error as &dyn std::error::Error, "cannot merge the table's files");
+                    if mode == CompactMode::Full {
+                        cleanup.next = Instant::now();
+                    }
                     MERGE_RETRY_INTERVAL
                 }
             };
