@@ -196,3 +196,17 @@ async fn a_single_node_refuses_to_start_without_its_log() {
         assert_eq!(fs::read_dir(cluster.nodes[0].data_dir.join("log")).unwrap().count(), 0, "the refused start has left a log");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hung_follower_does_not_keep_the_leader_from_purging_its_log() {
+    let mut cluster = Cluster::builder().storage("cleanup_interval = \"20s\"").open().await;
+    let leader = cluster.leader().await;
+    let log = cluster.nodes[leader].data_dir.join("log");
+    // Long before the cleanup, so that the leader is trying to open a new stream by then.
+    cluster.nodes[(leader + 1) % 3].pause();
+    cluster.client_at(leader).kv("secret").put("a", tests::fields(json!({ "value": "1" })), None).await.unwrap();
+    let files = fs::read_dir(log).unwrap().map(|file| file.unwrap().path());
+    let segment = files.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max().unwrap();
+    eventually("the segment is purged", 4 * CAUGHT_UP_MAX, async || if segment.exists() { Err("it is there") } else { Ok(()) }).await;
+    cluster.nodes[(leader + 1) % 3].resume();
+}

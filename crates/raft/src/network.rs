@@ -211,7 +211,10 @@ impl NetStreamAppend<TypeConfig> for Connection {
                 sending.send(codec::term_of(&request.vote));
                 codec::append_to_peer(&request)
             });
-            let responses = transport.append(Arc::clone(&to), requests.boxed()).await;
+            // A hung peer may never accept the stream, and openraft purges nothing that is in flight.
+            let opened = tokio::time::timeout(APPEND_STALL, transport.append(Arc::clone(&to), requests.boxed())).await;
+            let stalled = |_| Err(TransportError::Lost { peer: id.clone(), reason: format!("no answer for {APPEND_STALL:?}") });
+            let responses = opened.unwrap_or_else(stalled);
             let responses = responses.inspect_err(|error| peer_errors.note(&to, error)).map_err(rpc_error)?;
             Ok(answers(id, responses, unanswered).boxed())
         }

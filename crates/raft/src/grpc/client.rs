@@ -27,6 +27,8 @@ use crate::config::Member;
 use crate::transport::{AppendStream, Peer, Transport, TransportError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the TLS handshake may take. The kernel accepts connections for a process that hangs, and pings begin only after the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection on which a ping is not answered for [`PING_TIMEOUT`] is closed: so a paused or vanished peer is noticed.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -222,7 +224,7 @@ impl Channels {
         let (config, verifier) = tls.client(&peer.id, peer.member.key);
         let endpoint = Endpoint::from_shared(peer.member.cluster_address.clone())
             .map_err(unusable)?
-            .tls_config_with_verifier(config, verifier)
+            .tls_config_with_verifier(config.timeout(HANDSHAKE_TIMEOUT), verifier)
             .map_err(unusable)?
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(PING_INTERVAL)
