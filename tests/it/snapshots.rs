@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::{Client, Method, SecretString};
 use serde_json::{Value, json};
-use tests::{Cluster, Command, Keys, Load, Output, eventually, fields};
+use tests::{Cluster, Command, Keys, Load, Output, eventually, fields, raw};
 
 const SEALED_MAX: Duration = Duration::from_secs(20);
 const SETTLE_MAX: Duration = Duration::from_secs(120);
@@ -297,24 +297,24 @@ async fn a_cancel_never_succeeds_for_a_restore_that_takes_effect() {
     let (client, snapshot) = (cluster.client(), file(&cluster, "a.snap"));
     put(&client, "a", "saved").await;
     run(&cluster, 0, "operator snapshot save", &snapshot).expect_code(0);
-    let progress = "sys/storage/raft/snapshot/progress";
-    // Follows the moment of the last step: later after a cancel in time, earlier after one that was late.
-    let mut delay = Duration::from_millis(2);
-    for round in 0..60 {
+    let (port, body) = (cluster.nodes[0].api_port, std::fs::read(&snapshot).unwrap());
+    let token = format!("X-Vault-Token: {}", cluster.keys().root_token);
+    let headers = format!("Host: localhost\r\nConnection: close\r\n{token}\r\nContent-Length: {}", body.len());
+    let restore = [format!("POST /v1/sys/storage/raft/snapshot HTTP/1.1\r\n{headers}\r\n\r\n").into_bytes(), body].concat();
+    let mut took = Duration::ZERO;
+    // The cancels are spread over the time that the last whole restore took.
+    for percent in 0..120 {
         put(&client, "a", "later").await;
-        let (address, token, path) = (cluster.nodes[0].api_address(), cluster.keys().root_token.clone(), snapshot.clone());
-        let restoring =
-            tokio::task::spawn_blocking(move || Command::new("operator snapshot restore").to(&address, &token).arg(&path).run());
-        let has_begun = async || {
-            let answer = client.request(Method::Get, progress).send().await.unwrap();
-            !answer.json::<Value>().unwrap()["data"]["receiving"].is_null()
-        };
-        while !restoring.is_finished() && !has_begun().await {}
-        tokio::time::sleep(delay).await;
-        let is_cancelled = client.request(Method::Delete, progress).send().await.is_ok();
-        restoring.await.unwrap();
-        assert!(!is_cancelled || get(&client, "a").await == Some("later".into()), "round {round}");
-        delay = delay.mul_f64(if is_cancelled { 1.2 } else { 0.8 });
+        let (restore, began) = (restore.clone(), std::time::Instant::now());
+        let restoring = tokio::task::spawn_blocking(move || (raw::exchange(port, &restore), began.elapsed()));
+        tokio::time::sleep(took * percent / 100).await;
+        let is_cancelled = percent > 0 && raw::request(port, "DELETE /v1/sys/storage/raft/snapshot/progress", &[&token], "").status == 204;
+        let (answer, elapsed) = restoring.await.unwrap();
+        if answer.is_ok_and(|answer| answer.status == 204) {
+            took = elapsed;
+        }
+        assert!(!took.is_zero(), "the first restore is not cancelled");
+        assert!(!is_cancelled || get(&client, "a").await == Some("later".into()), "at {percent} % of {took:?}");
     }
 }
 
