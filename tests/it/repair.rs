@@ -186,7 +186,24 @@ async fn a_single_node_refuses_to_start_without_its_log() {
     })
     .await;
     cluster.nodes[0].kill();
-    fs::remove_dir_all(cluster.nodes[0].data_dir.join("log")).unwrap();
+    assert_refused_without(&mut cluster, &["log"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_that_has_lost_all_data_does_not_start_uninitialised() {
+    let mut cluster = Cluster::builder().nodes(1).open().await;
+    // After a restart, the folder certainly names its cluster.
+    cluster.nodes[0].kill();
+    cluster.restart(0).await;
+    cluster.nodes[0].kill();
+    assert_refused_without(&mut cluster, &["log", "table", "snapshots"]);
+}
+
+/// Removes these folders of the only node, which is stopped, and tries to start it twice.
+fn assert_refused_without(cluster: &mut Cluster, folders: &[&str]) {
+    for folder in folders {
+        fs::remove_dir_all(cluster.nodes[0].data_dir.join(folder)).unwrap();
+    }
     for _ in 0..2 {
         let from = cluster.nodes[0].trace().len();
         cluster.nodes[0].start();

@@ -72,7 +72,7 @@ where
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let error = match open(config, data_dir).and_then(|state| require_log(state, data_dir, is_log_new)) {
+        let error = match open(config, data_dir).and_then(|state| require_log(config, state, data_dir, is_log_new)) {
             Ok(state) => match start(state).await {
                 Ok(raft) => return data_dir.remove_redb_table().map(|()| raft).map_err(RunError::Conversion),
                 Err(error) => error.into(),
@@ -97,22 +97,27 @@ where
 /// Refuses a new log beside older data. The log that was removed may have held acknowledged writes that the table lacks.
 ///
 /// `is_new`: this start has created all files of the log.
-fn require_log(state: State, data_dir: &DataDir, is_new: bool) -> Result<State, RunError> {
+fn require_log(config: &Config, state: State, data_dir: &DataDir, is_new: bool) -> Result<State, RunError> {
     let (log, _) = &state.log;
-    let applied = state.table.applied().position.max(state.snapshots.current().and_then(|info| info.applied.position));
-    match applied {
-        Some(applied) if log.vote().is_none() && log.bounds().last.is_none() => {
-            drop(state);
-            // Its files would be in the way of those that an operator copies back.
-            if is_new && let Err(error) = remove_files(&*data_dir.disk(), &data_dir.log()) {
-                tracing::warn!(%error, "cannot remove the empty log that this start has created");
-            }
-            let reason =
-                format!("the log in {} is empty, but entry {applied} was applied: its files were removed", data_dir.log().display());
-            Err(StartError::Incomplete(reason.into()).into())
-        }
-        _ => Ok(state),
+    if log.vote().is_some() || log.bounds().last.is_some() {
+        return Ok(state);
     }
+    let applied = state.table.applied().position.max(state.snapshots.current().and_then(|info| info.applied.position));
+    let evidence = match (applied, data_dir.cluster()) {
+        (Some(applied), _) => format!("entry {applied} was applied"),
+        // Until the first flush, only the log has the data. Without it and without peers, anyone could initialise the node again.
+        (None, Some(cluster)) if is_new && !has_peers(config, &*data_dir.disk(), data_dir.path()) => {
+            format!("the data folder belongs to cluster {cluster}")
+        }
+        (None, _) => return Ok(state),
+    };
+    drop(state);
+    // Its files would be in the way of those that an operator copies back.
+    if is_new && let Err(error) = remove_files(&*data_dir.disk(), &data_dir.log()) {
+        tracing::warn!(%error, "cannot remove the empty log that this start has created");
+    }
+    let reason = format!("the log in {} is empty, but {evidence}: its files were removed", data_dir.log().display());
+    Err(StartError::Incomplete(reason.into()).into())
 }
 
 fn remove_files(disk: &dyn Disk, folder: &std::path::Path) -> std::io::Result<()> {
@@ -152,7 +157,7 @@ fn convert_table(config: &Config, data_dir: &DataDir, log: &Log, snapshots: &Sna
 /// What cannot be trusted after an error that is damage.
 fn damage(error: &RunError) -> Option<Scope> {
     match error {
-        RunError::Log(LogError::Corrupt { .. } | LogError::Missing { .. }) => Some(Scope::Everything),
+        RunError::Log(LogError::Corrupt { .. } | LogError::Missing { .. } | LogError::NoSegments { .. }) => Some(Scope::Everything),
         RunError::Snapshots(SnapshotError::Corrupt { .. }) => Some(Scope::Snapshot),
         RunError::Raft(StartError::Incomplete(_)) => Some(Scope::Everything),
         RunError::Raft(StartError::Snapshot(_)) => Some(Scope::Snapshot),

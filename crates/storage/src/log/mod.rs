@@ -112,11 +112,17 @@ pub enum OpenError {
         /// What is wrong.
         what: String,
     },
-    /// A segment is not there though later ones, or the mark, say that it was.
+    /// A segment is not there though later ones say that it was.
     #[error("segment {} is missing", file.display())]
     Missing {
         /// The file that should be there.
         file: PathBuf,
+    },
+    /// The mark says that there were segments, but not their numbers.
+    #[error("all segments of the log in {} are missing", dir.display())]
+    NoSegments {
+        /// The log's folder.
+        dir: PathBuf,
     },
     /// Written by a newer release.
     #[error("{} has version {version}, this release reads up to {LOG_VERSION}", file.display())]

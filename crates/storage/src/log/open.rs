@@ -141,7 +141,7 @@ fn open_mark(disk: &dyn Disk, dir: &Path, new: bool) -> Result<(Option<Mark>, Ar
         }
         if let Some(mark) = mark.filter(|mark| new && mark.sequence > 0) {
             tracing::error!(sequence = mark.sequence, "log's segments are gone");
-            return Err(OpenError::Missing { file: segment_path(dir, 1) });
+            return Err(OpenError::NoSegments { dir: dir.to_owned() });
         }
     } else {
         if !new {

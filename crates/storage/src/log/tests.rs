@@ -370,7 +370,7 @@ fn missing_and_foreign_segments_are_errors() {
     for number in 1..=3 {
         empty.remove(&segment_path(dir(), number)).unwrap();
     }
-    assert!(matches!(open(&empty, small(300)), Err(OpenError::Missing { .. })), "a wiped log is no new log");
+    assert!(matches!(open(&empty, small(300)), Err(OpenError::NoSegments { .. })), "a wiped log is no new log");
 
     let purged = disk.fork();
     let (log, mut flusher) = open(&purged, small(300)).unwrap();
