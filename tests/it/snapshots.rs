@@ -301,7 +301,7 @@ async fn a_cancel_never_succeeds_for_a_restore_that_takes_effect() {
     let token = format!("X-Vault-Token: {}", cluster.keys().root_token);
     let headers = format!("Host: localhost\r\nConnection: close\r\n{token}\r\nContent-Length: {}", body.len());
     let restore = [format!("POST /v1/sys/storage/raft/snapshot HTTP/1.1\r\n{headers}\r\n\r\n").into_bytes(), body].concat();
-    let mut took = Duration::ZERO;
+    let (mut took, mut cancelled) = (Duration::ZERO, 0);
     // The cancels are spread over the time that the last whole restore took.
     for percent in 0..120 {
         put(&client, "a", "later").await;
@@ -313,9 +313,11 @@ async fn a_cancel_never_succeeds_for_a_restore_that_takes_effect() {
         if answer.is_ok_and(|answer| answer.status == 204) {
             took = elapsed;
         }
-        assert!(!took.is_zero(), "the first restore is not cancelled");
+        assert!(!took.is_zero(), "the first restore has failed without a cancel");
         assert!(!is_cancelled || get(&client, "a").await == Some("later".into()), "at {percent} % of {took:?}");
+        cancelled += u32::from(is_cancelled);
     }
+    assert!(cancelled > 0, "no cancel has succeeded, so nothing was checked");
 }
 
 #[tokio::test(flavor = "multi_thread")]
